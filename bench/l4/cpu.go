@@ -53,8 +53,8 @@ type cpuSamples struct {
 
 // measureCPU measures how much CPU time each forwarder adds to the baseline, a direct connection from the client to the pod.
 //
-// Two of the forwarders run on the pair of headgate hosts. They are the first pairForwarderCount entries in the list of forwarders. Their
-// VIP process uses CPU time even without traffic, so each of them gets a second row in the report, from which that idle time is subtracted.
+// Two of the forwarders run on the pair of headgate hosts, whose VIP process uses CPU time even without traffic. The report shows each of
+// these two twice: as measured, and in a second row without that idle time.
 func measureCPU(ctx context.Context, b *bench) error {
 	// The speed of a shared machine changes within seconds, so run many short rounds.
 	rounds := 71
@@ -67,7 +67,7 @@ func measureCPU(ctx context.Context, b *bench) error {
 		samples := l.collectSamples(forwarders, rounds)
 
 		idleShare := samples.idle.forwarderCPU / samples.idle.elapsed // the fraction of one core that the idle VIP process uses
-		// Compute the values of the second rows, and then insert each second row below its forwarder.
+		// Compute the values of the second rows. Then insert each second row below its forwarder; the pair's forwarders come first in the list.
 		for key, usages := range samples.pairUsage {
 			samples.added[sampleKey{key.forwarder + withoutIdleSuffix, key.workload}] = withoutIdle(usages, idleShare)
 		}
@@ -91,8 +91,8 @@ func measureCPU(ctx context.Context, b *bench) error {
 func (l *cpuLab) collectSamples(forwarders []forwarder, rounds int) cpuSamples {
 	const sharePerRound = 0.05 // Each round runs 5% of a workload.
 	samples := cpuSamples{added: map[sampleKey][]float64{}, pairUsage: map[sampleKey][]usage{}}
-	// The baseline does not pass through the pair, so the pair's VIP process is idle meanwhile. Listing that process as the baseline's
-	// forwarder measures its idle usage at no extra cost.
+	// The baseline has no forwarder, and the pair's VIP process is idle while it runs. So let measureUsage treat that process as the
+	// baseline's forwarder. baseline.forwarderCPU is then the idle usage of the VIP process, which saves a separate measurement.
 	vipProcess := forwarders[0].pids
 	directToPod := forwarder{address: l.pod, pids: vipProcess}
 	for round := range rounds {
@@ -105,7 +105,7 @@ func (l *cpuLab) collectSamples(forwarders []forwarder, rounds int) cpuSamples {
 				fwd := forwarders[index]
 				key := sampleKey{fwd.key, work.key}
 				u := l.measureUsage(fwd, work, sharePerRound)
-				// The kernel's forwarding work is charged to the shared processes, so it shows as their increase over the baseline.
+				// The kernel charges its forwarding work to the client, the pod and ksoftirqd. Keep only what they have used beyond the baseline.
 				u.sharedCPU -= baseline.sharedCPU
 				samples.added[key] = append(samples.added[key], u.sharedCPU+u.forwarderCPU)
 				if index < pairForwarderCount {
@@ -127,8 +127,8 @@ type usage struct{ sharedCPU, forwarderCPU, elapsed float64 }
 // withoutIdle returns the CPU time of each sample, minus what the VIP process would have used without traffic. idleShare is that idle
 // usage, as a fraction of one core.
 //
-// The VIP process does its real work in bursts, which fall into only a few samples, so the median in the report would miss it. Each sample
-// therefore gets the average of that work instead of its own value.
+// The VIP process does its real work in bursts. If only 5 of 71 rounds contain a burst, the median in the report would miss that work. So
+// the work is spread evenly over all samples.
 func withoutIdle(samples []usage, idleShare float64) (added []float64) {
 	var totalAboveIdle float64
 	for _, u := range samples {

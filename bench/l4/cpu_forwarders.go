@@ -74,21 +74,22 @@ const servicePort = 5432
 // services of startPair, and the forwarder of minimalDSRCommand.
 const pairNATOctet, pairDSROctet, minimalDSROctet = 120, 121, 122
 
-// pairForwarderCount is the number of forwarders that startPair returns. They come first in the list.
+// pairForwarderCount is the number of forwarders that startPair returns. startForwarders puts them first, so the report recognizes them by
+// their index.
 const pairForwarderCount = 2
 
 // startPair configures a high-availability pair of headgate hosts with two services: one with NAT, and one with direct server return.
 // All CPU time of the active host's VIP process is counted, including the replication of connection state to the standby host.
 func (l *cpuLab) startPair() []forwarder {
 	owner := l.edge.Hosts[0] // the active host
-	// podNumber is the last octet of the pod's address.
+	// Both services have one backend: the pod, whose IP address ends in podNumber.
 	withNAT := viplab.Service(model.TCP, viplab.Address4(pairNATOctet), servicePort, podNumber)
 	// Direct server return does not rewrite packets, so the service must use the pod's port, and the node must have the service's address.
 	withDSR := viplab.WithDirectReturn(viplab.Service(model.TCP, viplab.Address4(pairDSROctet), viplab.PodPort, podNumber))
 	l.node.AddAddress(l, "lo", netip.PrefixFrom(withDSR.Address.Addr(), 32))
 	l.edge.Serve(l, withNAT, withDSR)
 	l.edge.MoveAllVIPs(l, owner)
-	// Verdicts says for each service whether direct server return is ready for use.
+	// The lab stands in for the host's daemon, to which the VIP process reports whether each service is ready for direct server return.
 	isDSRReady := func() bool { return owner.Daemon(l).Verdicts()[withDSR.Key].Ready }
 	netns.Eventually(l, viplab.WaitTimeout, "the pair has direct return", isDSRReady)
 	return []forwarder{
@@ -151,10 +152,10 @@ func (l *cpuLab) headgateCommand(dir, process string) []string {
 func (l *cpuLab) kernelCommand(dir string, address netip.AddrPort) []string {
 	ctx, cancel := context.WithCancel(l.Context())
 	l.Cleanup(cancel)
-	daemon := forwarding.NewClient(filepath.Join(dir, "run", "vip", "vip.sock"), slog.New(slog.DiscardHandler))
+	vipClient := forwarding.NewClient(filepath.Join(dir, "run", "vip", "vip.sock"), slog.New(slog.DiscardHandler))
 	// The VIP process has not started yet. The client keeps retrying in the background until the socket exists.
-	go func() { _ = daemon.Run(ctx) }()
-	go daemon.Set(ctx, forward.Plan(l.streamModel(address)))
+	go func() { _ = vipClient.Run(ctx) }()
+	go vipClient.Set(ctx, forward.Plan(l.streamModel(address)))
 	return l.headgateCommand(dir, "vip")
 }
 

@@ -67,6 +67,7 @@ const (
 func newPair(t testing.TB, binary string) *viplab.Lab {
 	l := viplab.New(t, viplab.Config{Binary: binary, Proxy: viplab.GenerateProxy(t, binary), Hosts: []string{"a", "b"}, Pool: true})
 	for _, h := range l.Hosts {
+		// Keep the VIPs where they are when a host returns, and allow the proxy to pause for 2 s before that causes a failover.
 		h.Settings = []string{"nopreempt: true", "proxyTimeout: 2s"}
 	}
 	return l
@@ -77,7 +78,8 @@ func newFailoverLab(t testing.TB, binary string) *failoverLab {
 	for n := range flowClients {
 		viplab.AddAddresses(t, lab.Client, firstFlowClient+n)
 	}
-	// The lab identifies an IPv4 or IPv6 address by its last number. There are four services: TCP and UDP, in both IP families.
+	// There are four services: TCP and UDP, each with an IPv4 and an IPv6 address. Address4 and Address6 take the last number of the address,
+	// so Address4(120) is 192.0.2.120. Pods are identified by that number too.
 	const serviceNumber = 120
 	const port = 5000
 	podNumbers := []int{50, 51, 52}

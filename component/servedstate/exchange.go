@@ -20,8 +20,6 @@ import (
 //
 // A starting host waits for a partner's report before it takes any VIPs, so that it does not attract traffic with outdated routes. If no
 // report can arrive, Tracker.SkipCheck ends that wait.
-//
-// monitor.configuredPartners is the number of partners in the configuration, and monitor.partnerNames lists those that are alive.
 const (
 	topic gossip.Topic = "served" // identifies these messages among all calls between hosts
 	// A host sends its report within sendInterval of a change. It repeats an unchanged report after repeatInterval, to keep the hosts' clocks
@@ -85,7 +83,7 @@ func (monitor *Monitor) exchange(ctx context.Context) error {
 	partners := map[string]*partnerState{}
 	var membersFetchedAt time.Time
 	for {
-		partnersMissing := len(partners) < monitor.configuredPartners
+		partnersMissing := len(partners) < monitor.configuredPartners // fewer partners are alive than headgate.yaml lists
 		fetchIsDue := partnersMissing || time.Since(membersFetchedAt) >= membersInterval
 		if monitor.host.InGroup() && fetchIsDue {
 			membersFetchedAt = time.Now()
@@ -144,8 +142,8 @@ func (monitor *Monitor) send(ctx context.Context, name string, partner *partnerS
 	response, err := group.SendMessage[message](ctx, monitor.host.Channel(topic), name, request)
 	if err != nil {
 		partner.failures++
-		// Pass nil instead of err, to get the ordinary backoff for every error. Backoff would return a very long pause for ErrOlderRelease, which
-		// means that the partner's release lacks this exchange. But that partner needs the report as soon as it is upgraded.
+		// Backoff gets nil instead of err, so that it returns the ordinary pause for every error. Given ErrOlderRelease, which means that the
+		// partner is too old for this exchange, it would return a very long pause. But that partner needs the report as soon as it is upgraded.
 		partner.backoff = group.Backoff(partner.backoff, nil)
 		partner.retryAt = time.Now().Add(partner.backoff)
 		if partner.failures >= checkAttempts || errors.Is(err, gossip.ErrOlderRelease) {

@@ -16,20 +16,21 @@ import (
 // idle loop increments the counter once a second.
 const busyAfter = 1500 * time.Millisecond
 
-// homeKey stands for the home cluster in maps that are keyed by cluster name.
+// homeKey stands for the home in maps that are keyed by cluster name. The home is the cluster, or the folder of manifests, from which the
+// routes come.
 const homeKey = ""
 
 // observer tells a served.Tracker which Kubernetes objects this edge host serves, and how healthy its watches are. The tracker compares
-// that with the other edge hosts of the group, the partners. For example, if a watch stalls and misses a new Ingress, this host's checksums
-// keep differing from its partners'. The tracker then asks for a new listing: a request for all objects of a cluster, with which every
-// watch begins.
+// that with the reports of the other hosts of the group (the partners).
 //
-// The home is the cluster, or the directory of manifests, from which the routes come. Any further clusters are called secondaries. A run is
-// one pass of the reconcile loop that has updated the proxy. Only the goroutine of Monitor.observe uses an observer.
+// For example, a watch stalls and misses a new Ingress. This host's checksums then keep differing from its partners'. So the tracker asks
+// for a new listing, which means to request all objects of the cluster again.
+//
+// Only the goroutine of Monitor.observe uses an observer.
 type observer struct {
 	*Monitor
 	digest          digest          // computes checksums of the served objects
-	lastDigestedRun *component.Sync // the last run that digest has processed
+	lastDigestedRun *component.Sync // the last pass of the reconcile loop that digest has processed
 	state           served.State    // describes what the proxy serves; updated by each observation
 	// listingsByCluster describes, for each cluster, the last listing whose objects have reached the proxy. The key is the cluster's name, or
 	// homeKey.
@@ -38,7 +39,8 @@ type observer struct {
 	lastBeatAt        time.Time
 }
 
-// observe updates the tracker after each run and at least once a second, until ctx ends.
+// observe updates the tracker at least once a second, until ctx ends. It also does so after each run, which is a pass of the reconcile loop
+// that has updated the proxy.
 func (monitor *Monitor) observe(ctx context.Context) error {
 	o := observer{
 		Monitor: monitor, digest: digest{fromManifests: monitor.daemon.Watch == nil}, listingsByCluster: map[string]kubewatch.Reading{},
@@ -91,8 +93,8 @@ func (o *observer) observation(run *component.Sync) served.Observation {
 		o.lastBeatAt = time.Now()
 	}
 	homeListing := o.appliedListing(homeKey, o.daemon.Watch, run)
-	secondaries := o.clusters.SecondariesInUse()
-	// division says how the traffic is divided among the clusters, and which one is the home. `headgate clusters` changes both.
+	secondaries := o.clusters.SecondariesInUse() // the clusters other than the home
+	// division says which share of the traffic each cluster gets, and which cluster is the home. `headgate clusters` changes both.
 	division := o.clusters.Division(run)
 	result := served.Observation{
 		Sources: []served.Source{{Bit: served.MainSourceBit, Failing: o.daemon.IsHomeFailing(), ListedAt: homeListing.Began}},
@@ -107,7 +109,7 @@ func (o *observer) observation(run *component.Sync) served.Observation {
 	var secondaryNames []string
 	for i, other := range secondaries {
 		listed := o.appliedListing(other.Name, other.Watch, run).Began
-		// A source is a cluster. The tracker describes sets of sources as 32-bit masks, in which the home has the lowest bit. With more than 31
+		// The tracker calls each cluster a source, and identifies it by one bit of a 32-bit mask. The home has the lowest bit. With more than 31
 		// secondaries, several share a bit.
 		const bitsForOtherClusters = 31
 		bitIndex := 1 + i%bitsForOtherClusters
@@ -120,12 +122,12 @@ func (o *observer) observation(run *component.Sync) served.Observation {
 	}
 	o.updateChecksums(run)
 	o.state.Scope = o.comparisonScope(homeListing, secondaryNames)
-	o.state.Cluster = homeListing.Cluster // an ID that the cluster itself supplies, unlike the configured name in state.Home
+	o.state.Cluster = homeListing.Cluster // identifies the home by the UID of its Service default/kubernetes
 	o.state.Shares = division.SharesFingerprint
 	o.state.SharesRevision = division.RecordVersion // the number of the last `headgate clusters` command that was applied
-	// During a switch to another home, the listing and the run may come from different kubeconfigs. state.Cluster comes from the listing, and
-	// ChosenHome from the run. So update the name only if both have the same kubeconfig, or the partners could get the new home's name with
-	// the old cluster's ID.
+	// state.Home is the name of the home, and must describe the same cluster as the UID in state.Cluster. The name comes from the run, and the
+	// UID from the listing. During a switch to another home, one of the two can be ahead of the other. So update the name only when both have
+	// used the same kubeconfig.
 	if homeListing.Kubeconfig == run.Objects.Kubeconfig {
 		o.state.Home = division.ChosenHome
 	}
@@ -147,9 +149,9 @@ func (o *observer) comparisonScope(homeListing kubewatch.Reading, secondaryNames
 // to the proxy, the result is the remembered one.
 func (o *observer) appliedListing(name string, watch *kubewatch.Source, run *component.Sync) kubewatch.Reading {
 	if watch != nil && run != nil {
-		// InUse is the time at which snapshots began to come from this listing. Only a run that started after that time includes the listing.
-		if r := watch.Reading(); !r.InUse.IsZero() && r.InUse.Before(run.Started) {
-			o.listingsByCluster[name] = r
+		// InUse is the time at which the listing's objects became available to the reconcile loop. A run that started earlier lacks them.
+		if listing := watch.Reading(); !listing.InUse.IsZero() && listing.InUse.Before(run.Started) {
+			o.listingsByCluster[name] = listing
 		}
 	}
 	return o.listingsByCluster[name]

@@ -27,12 +27,11 @@ const wholeObjectPath = "metadata.name"
 // annotations on backend Services to From, so that an unconverted konghq.com/plugins on a Service, for example, closes its rules.
 func (c *Conversion) checkRules(r *Route) {
 	for _, rule := range r.Rules {
-		// The findings below should close only this rule. They do so if they are attached to the backendRefs of the original rule, rule.From[0].
-		// That is only done if the original rule is part of r.Source. Otherwise they are attached to r.Source as a whole, which closes all its
-		// rules.
-		findingField := r.Source.Get(wholeObjectPath)
+		// Choose the input field to which the findings below are attached. The backendRefs of the original rule, rule.From[0], are best, because
+		// a finding there closes only this rule. If r.Source has no such rule, use r.Source as a whole, which closes all its rules.
+		reportAt := r.Source.Get(wholeObjectPath)
 		if len(rule.From) > 0 && rule.From[0].object == r.Source {
-			findingField = rule.From[0].Key("backendRefs")
+			reportAt = rule.From[0].Key("backendRefs")
 		}
 		// Extensions are the rule's product-specific filters. A filter is in convertedPaths only if a converter has read it.
 		for _, e := range rule.Extensions {
@@ -42,14 +41,14 @@ func (c *Conversion) checkRules(r *Route) {
 		}
 		for _, b := range rule.BackendRefs {
 			if !isService(&b.BackendObjectReference) {
-				findingField.FailClosed("the backend %s is not a Service", b.Name)
+				reportAt.FailClosed("the backend %s is not a Service", b.Name)
 				continue
 			}
 			key := serviceOf(r, &b.BackendObjectReference)
 			if b.Port == nil {
-				findingField.FailClosed("the backend %s has no port", b.Name)
+				reportAt.FailClosed("the backend %s has no port", b.Name)
 			} else if *b.Port < 0 || *b.Port > math.MaxUint16 {
-				findingField.FailClosed("the backend %s has the port %d; write 1 to 65535", b.Name, *b.Port)
+				reportAt.FailClosed("the backend %s has the port %d; write 1 to 65535", b.Name, *b.Port)
 			}
 			if service := c.Find("Service", key.Namespace, key.Name); service != nil {
 				for _, name := range service.Annotations("") { // The empty prefix selects all annotations.
@@ -60,7 +59,7 @@ func (c *Conversion) checkRules(r *Route) {
 			}
 		}
 		if !r.IsHTTP() && slices.ContainsFunc(slices.Concat(r.Policies, rule.Policies), (*Policy).RestrictsAccess) {
-			findingField.FailClosed("an EdgePolicy checks only requests, and this is a %s", r.Kind)
+			reportAt.FailClosed("an EdgePolicy checks only requests, and this is a %s", r.Kind)
 		}
 	}
 }
@@ -182,14 +181,14 @@ func (c *Conversion) reviewInput(used map[*Object]bool) {
 // reportSourcesWithoutRoutes gives a verdict to each object that should define routes, but from which no route was made.
 func (c *Conversion) reportSourcesWithoutRoutes(used map[*Object]bool) {
 	for _, o := range c.sources {
-		// Skip the objects that have a verdict, and the objects of which only the annotations are converted, such as Services.
+		// Skip the objects that already have a verdict. Also skip objects such as Services, of which only the annotations are converted.
 		if _, hasVerdict := c.Verdicts[o]; hasVerdict || !c.convertsWhole(o) {
 			continue
 		}
 		c.addToVerdict(o, o.findings)
 		v := c.Verdicts[o]
-		// No route was made from the object, so report it as not served. There are two exceptions: the object contributes to the route of another
-		// object, or it has only notes, which are taken to explain why it has no route.
+		// No route was made from the object, so report it as not served. That would be misleading in two cases: the object is part of another
+		// object's route (used), or it has only notes, which then explain why it has no route.
 		hasOnlyNotes := len(o.findings) > 0 && v.Verdict == report.Alike
 		if !used[o] && !hasOnlyNotes {
 			v.AddFindings(report.Finding{Level: report.NotServed, Message: "no route is made from it"})
@@ -243,8 +242,8 @@ func (c *Conversion) closeRules(r *Route, siblings []*Route) {
 	v.Hosts = slices.Compact(hosts)
 }
 
-// addToVerdict lists findings under a source object in the report, which updates its verdict. The receiver is the state that all
-// Conversions share and embed, so the calls of c.addToVerdict above end up here.
+// addToVerdict lists findings under a source object in the report, which updates its verdict. Each Conversion embeds the run, so it has
+// this method too.
 func (r *run) addToVerdict(source *Object, findings []*finding) {
 	if r.Verdicts[source] == nil {
 		r.Verdicts[source] = &report.Route{Kind: source.Kind, Namespace: source.Namespace, Name: source.Name, Origin: source.Origin}
@@ -257,14 +256,14 @@ func (r *run) addToVerdict(source *Object, findings []*finding) {
 	r.Verdicts[source].AddFindings(shown...)
 }
 
-// toReport converts a finding for the report, which lists it under the object listedUnder. The Subject says where the finding is. For a
-// field of listedUnder, that is just the path, such as "spec.tls". For a field of another object, it also names that object. withCause adds
-// the ID by which the user can accept the finding with --accept.
+// toReport converts a finding for the report, which lists it under the object listedUnder. The Subject of the result says where the finding
+// is: "spec.tls" for a field of listedUnder itself, or "Middleware shop/vpn, spec" for a field of another object.
 func (f *finding) toReport(listedUnder *Object) report.Finding {
 	at := f.field
 	if at.path == wholeObjectPath {
 		at.path = ""
 	}
+	// withCause adds the ID by which the user can accept the finding with --accept.
 	if at.object == listedUnder {
 		return f.withCause(report.Finding{Level: f.level, Subject: at.path, Message: f.message}, listedUnder)
 	}

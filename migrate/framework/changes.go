@@ -39,7 +39,7 @@ func (c *Conversion) RequestSetting(from Field, key string, values ...string) {
 }
 
 // applySettings writes the requested settings into headgate.yaml. Some keys are valid only after other keys have been set. So the loop
-// keeps trying the rejected requests, and ends when a whole pass has written none of them.
+// retries the rejected requests for as long as each pass makes the list shorter.
 func (c *Conversion) applySettings() {
 	for previousCount := 0; previousCount != len(c.pendingSettings); {
 		previousCount = len(c.pendingSettings)
@@ -90,7 +90,8 @@ func (c *Conversion) RequestAppProtocol(from Field, namespace, name string, port
 	}
 }
 
-// Value is one line in an entry of a new Secret. It has one of three forms:
+// Value is one line of a new Secret's data. For example, a key of the Secret that lists users has one Value for each user. A Value has one
+// of three forms:
 //   - Secret and Key refer to an entry of an existing Secret. Namespace defaults to that of the new Secret.
 //   - Text is a literal text that is public.
 //   - Hidden is a literal text that is confidential, and is redacted in the report.

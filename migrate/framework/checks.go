@@ -41,20 +41,21 @@ type Check struct {
 // AddCheck adds a gateway-wide check to the installation, which is one deployment of the old gateway.
 func (in *Installation) AddCheck(check *Check) { in.Checks = append(in.Checks, check) }
 
-// appliesToRule reports whether a rule has the check. That is the case if the check lists the rule, or if the rule or its route references
-// the check's policy. For a check without a policy, it is the case if the rule was made from the check's input field.
+// appliesToRule reports whether a rule is protected by the check.
 func (c *Check) appliesToRule(r *Route, rule *Rule) bool {
 	if slices.Contains(c.Rules, rule) {
 		return true
 	}
 	if c.Policy == nil {
-		return slices.ContainsFunc(rule.From, c.From.contains)
+		return slices.ContainsFunc(rule.From, c.From.contains) // whether the rule was made from the check's input field
 	}
 	return slices.Contains(r.Policies, c.Policy) || slices.Contains(rule.Policies, c.Policy)
 }
 
-// failedToConvert reports whether the check's input field, or one that its policy was made from, has a finding that makes routes fail
-// closed. That is not the same as a nil Policy: the rules may then still enforce the check by other means, such as filters.
+// failedToConvert reports whether the check could not be converted at all, so that its rules fail closed. That is recorded as a finding on
+// the check's input field, or on a field from which its policy was made.
+//
+// A nil Policy alone is no such failure, because the rules may enforce the check by other means, such as filters.
 func (c *Check) failedToConvert() bool {
 	if c.From.ClosesRoutes() {
 		return true
@@ -294,15 +295,14 @@ func (c *Conversion) refuseNewHosts(g *Gateway, check *Check) {
 	anyRuleReachesBackend := slices.ContainsFunc(g.routes, func(r *Route) bool {
 		return slices.ContainsFunc(r.Rules, (*Rule).reachesBackend)
 	})
-	// If the check failed to convert, its rules are closed. If that leaves no rule that reaches a backend, close the whole Gateway. A closed
-	// Gateway already refuses all hosts, and so needs no policy.
+	// The rules of a check that failed to convert are closed. If no other rule reaches a backend, the whole Gateway can be closed.
 	if !anyRuleReachesBackend && check.failedToConvert() {
 		g.Closed = true
 	}
-	if g.Closed {
+	if g.Closed { // The Gateway already refuses all hosts, and needs no policy.
 		return
 	}
-	hosts := g.servedHosts()
+	hosts := g.servedHosts() // the hosts that the policy below must exempt
 	if g.whyCannotAttach(hosts) != "" {
 		c.deferGatewayWarning(g, check.From, "it guards all routes, but a Gateway cannot have this check; "+
 			"copy it to each route that you add later to Gateway %s/%s", g.Namespace, g.Name)

@@ -143,10 +143,10 @@ func (c *Conversion) productServesIngress(ingress *Object, class string) bool {
 	if isACMESolver(ingress) {
 		return false
 	}
-	// If the input has the IngressClass, its controller decides. Otherwise ownsClass is only a guess from the class name.
-	ownsClass, classInInput := c.ownsClass("IngressClass", class)
+	// If the input has the IngressClass, its controller decides. Otherwise isProductClass is only a guess from the class name.
+	isProductClass, classInInput := c.ownsClass("IngressClass", class)
 	if classInInput {
-		return ownsClass
+		return isProductClass
 	}
 	// Without the IngressClass, the product's annotations are the best evidence.
 	if c.hasProductAnnotation(ingress) {
@@ -158,13 +158,13 @@ func (c *Conversion) productServesIngress(ingress *Object, class string) bool {
 	hasIngressNginxAnnotations := len(ingress.Annotations("nginx.ingress.kubernetes.io/")) > 0
 	switch {
 	case hasIngressNginxAnnotations: // probably an Ingress of ingress-nginx, unless the class name clearly says otherwise
-		return ownsClass && !classIsAmbiguous
+		return isProductClass && !classIsAmbiguous
 	case classIsAmbiguous:
-		return ownsClass && c.hasSignsOfInstallation()
+		return isProductClass && c.hasSignsOfInstallation()
 	case class == "" && c.servesClassless:
 		return true
 	}
-	return ownsClass
+	return isProductClass
 }
 
 // hasSignsOfInstallation reports whether a workload, a Helm release or any Ingress shows that the product is installed.
@@ -217,9 +217,9 @@ func (c *Conversion) addReleaseValues(chartReference string, externalValues Fiel
 	// Reduce a URL or a path to the chart's name.
 	fileName := chartReference[strings.LastIndexByte(chartReference, '/')+1:]
 	chart, _, _ := strings.Cut(fileName, ".tgz")
-	// The release installs the product if its chart is one of the product's charts, or a parent chart of one. A parent chart includes the
-	// product's chart as a subchart, and has that chart's values under subchartKey. Its name may be as generic as "ingress", so the release
-	// must also mention the product's chart somewhere.
+	// The release installs the product if it uses one of the product's charts. It may also use a parent chart, which includes the product's
+	// chart as a subchart. For example, Kong's chart "ingress" includes the chart "kong", and has its values under the key "gateway"
+	// (subchartKey). A name such as "ingress" proves little, so the release must also mention the product's chart somewhere.
 	release := externalValues.object
 	subchartKey, hasParentChartName := c.product.ValuesKeyByParentChart[chart]
 	isParentChart := hasParentChartName && containsAny(report.CompactJSON(release.value), c.product.Charts)
@@ -228,7 +228,7 @@ func (c *Conversion) addReleaseValues(chartReference string, externalValues Fiel
 	}
 	// Values in other files or ConfigMaps cannot be read, and may restrict access, so all routes fail closed. There are two exceptions:
 	//   - In a live cluster, the objects that the chart has generated show the effect of the values.
-	//   - A product without annotations is configured only through custom resources, so its chart merely installs the controller.
+	//   - The product has no annotations. It is then configured only through custom resources, and its chart merely installs it.
 	valuesMayRestrictAccess := len(c.product.Annotations) > 0
 	if len(externalValues.Items()) > 0 && !c.RunsInCluster() && valuesMayRestrictAccess {
 		c.CloseAll(externalValues,
@@ -295,9 +295,9 @@ func (c *Conversion) RunsInCluster() bool { return c.in.IsFromCluster && len(c.W
 // ReadsCluster reports whether the input is a live cluster. An object that is missing from the input then really does not exist.
 func (c *Conversion) ReadsCluster() bool { return c.in.IsFromCluster }
 
-// OwnNamespace returns headgate's namespace. A converter needs it if the old gateway reserves paths of a host for certain namespaces (path
-// delegation). On a shared address, only a Gateway in headgate's namespace can enforce that. Any other Gateway loses the whole host to an
-// older Ingress.
+// OwnNamespace returns headgate's namespace. A converter needs it for path delegation, which reserves paths of a host for certain
+// namespaces, such as /shop for the namespace shop. On a shared address, that works only for a Gateway in headgate's namespace. From any
+// other Gateway, an older Ingress could take the whole host.
 func (c *Conversion) OwnNamespace() string { return c.options.OwnNamespace }
 
 // CloseAll closes all routes of the product. It is for configuration that may restrict any of them, and cannot be read.

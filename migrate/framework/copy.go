@@ -13,27 +13,24 @@ import (
 	"headgate/migrate/report"
 )
 
-// This file copies the Gateways and routes of the old gateway product, so that headgate can serve the copies beside the originals.
-// A Field is a position in an input object. These of its methods add a finding to the migration report:
+// This file copies the Gateways and routes of the old gateway product, such as Traefik, so that headgate can serve the copies beside the
+// originals. Each product has its own Conversion.
 //
-//   - Note: for information.
-//   - Differs: the copy behaves differently.
-//   - FailClosed: access control may be lost, so the affected routes reject all requests.
+// A Field is a position in an input object, such as spec.rules[0]. Its methods Note, Differs and FailClosed add a finding to the migration
+// report. Note only informs, Differs warns that the copy behaves differently, and FailClosed makes the affected routes reject all requests.
 //
-// The report also lists unread fields. MarkConverted and Decode mark a field as read, and peekText does not.
-// Each product has its own Conversion, and c.owners records which of them is responsible for an object.
+// The report also lists the fields that no converter has read. MarkConverted and Decode count as reading a field, and peekText does not.
 
 // policyGroup is the API group of headgate's EdgePolicy.
 const policyGroup = "headgate.io"
 
 // ownsGateway reports whether a Gateway belongs to the product that this Conversion converts. Normally its GatewayClass decides. If the
-// input lacks that class, ownsGateway guesses from the class name. If the name suggests neither this nor another well-known product, the
-// Gateway belongs to this product if the input has policies of this product.
+// input lacks that class, ownsGateway guesses: first from the class name, and then from whether the input has any policies of this product.
 func (c *Conversion) ownsGateway(o *Object) bool {
 	class := o.Get("spec.gatewayClassName").peekText()
 	// If classInInput is false, owns is the guess from the class name.
 	owns, classInInput := c.ownsClass("GatewayClass", class)
-	if owner := c.owners[o]; owner != nil {
+	if owner := c.owners[o]; owner != nil { // The Conversion of some product has already claimed the Gateway.
 		return owner == c
 	}
 	if owns || classInInput {
@@ -156,10 +153,9 @@ func (c *Conversion) copyRoute(o *Object) {
 			f.Note("the input lacks this Gateway, so the copy leaves it out")
 			continue
 		}
-		// The route has no known parent, and was copied on the guess above. It goes onto a generated Gateway, where its HTTPS listener has no
-		// Secret of its own.
+		// The route has no known parent, and was copied on the guess above. So it goes onto a generated Gateway.
 		f.Differs("the input lacks this Gateway and what restricts access to it; the route gets new listeners on the ports 80 and 443")
-		r.On = []Listener{HTTP(), HTTPS("", "")}
+		r.On = []Listener{HTTP(), HTTPS("", "")} // The empty namespace and name mean that the listener has no Secret of its own.
 	}
 	r.Hostnames = spec.Key("hostnames").Texts()
 	for _, f := range spec.Key("rules").Items() {
@@ -312,9 +308,10 @@ func matchesPolicyTarget(target snapshot.PolicyTarget, policyNamespace string, c
 	return isSelector && target.Selects(candidate.Labels)
 }
 
-// Targets returns the copied Gateways and routes that another product's policy attaches to, and marks its target fields as converted. A
-// policy on a ListenerSet is not supported. It is returned as a policy on the whole Gateway, and gets a finding that makes it fail closed
-// if it restricts access.
+// Targets returns the copied Gateways and routes that another product's policy attaches to, and marks its target fields as converted.
+//
+// A policy on a ListenerSet cannot be converted, so Targets returns the ListenerSet's Gateway instead. If that policy restricts access, it
+// also gets a finding that makes the affected routes fail closed.
 func (c *Conversion) Targets(o *Object) (all []Target) {
 	policy := foreignPolicy(o)
 	if policy == nil {

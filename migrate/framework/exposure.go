@@ -10,10 +10,6 @@ import (
 // Exposure says who can reach an installation of the old gateway. headgate runs on the network edge, so a migration must not publish
 // the routes of a private installation by accident. For example, a Traefik with only a ClusterIP Service is Private, and its converted
 // routes fail closed.
-//
-// The input consists of Objects, and a Field is a position in one of them. Get follows a dotted path, and Key follows a single key.
-// peekText reads a value without marking it as converted. Differs adds a warning to the migration report, and FailClosed also makes the
-// affected routes fail closed.
 type Exposure int
 
 // The exposures, from the widest to the narrowest.
@@ -30,12 +26,14 @@ const (
 var adminService = regexp.MustCompile(`-(admin|manager|portal|portalapi|dashboard|metrics|status)$`)
 
 // ExposureOf determines the exposure of the old gateway's proxy, which is the workload that receives its traffic. services are the Services
-// that select the proxy, and pods is its pod template. The second result is the input field that has decided.
+// that select the proxy, and pods is its pod template. The second result is the input field that has decided, such as a Service's
+// spec.type.
 func ExposureOf(services []*Object, pods Field) (Exposure, Field) {
 	external := slices.DeleteFunc(slices.Clone(services), isPrivateService)
 	hasPublicService := slices.ContainsFunc(external, func(s *Object) bool { return !adminService.MatchString(s.Name) })
 	privateIndex := slices.IndexFunc(services, isPrivateService)
-	// The proxy is private if it has a private Service, no public Service for client traffic, and no host port.
+	// The proxy is private if it has a private Service, no public Service for client traffic, and no host port. listensOnNode searches for a
+	// host port recursively, and starts without the name of a field.
 	if privateIndex >= 0 && !hasPublicService && !listensOnNode(pods, unnamedField) {
 		return Private, services[privateIndex].Get("spec.type")
 	}
@@ -68,8 +66,8 @@ func (c *Conversion) ReadExposure(proxy *Object) []*Object {
 	return external
 }
 
-// ChartExposure is like ReadExposure, but for a proxy that the input only describes by the values of a Helm chart. values.object is the
-// Helm release, and service is the section of the values that describes the proxy's Service.
+// ChartExposure is like ReadExposure, but for a proxy that the input only describes by the values of a Helm chart. service is the section
+// of those values that describes the proxy's Service. values.object is the object that contains the values, such as a HelmRelease.
 //
 // Some users make the chart's own Service private, and expose the proxy with Services that they write by hand. ChartExposure returns those
 // "replacement" Services. In all other cases it returns nil.
@@ -85,7 +83,7 @@ func (c *Conversion) ChartExposure(values, service Field) []*Object {
 	ports := map[string]bool{}
 	for _, s := range services {
 		for _, p := range s.Get("spec.ports").Items() {
-			ports[p.Key("port").peekText()] = true
+			ports[p.Key("port").peekText()] = true // peekText reads a value without marking it as converted for the migration report.
 		}
 	}
 	// The chart's own Service is private. The proxy is still public if other Services expose both HTTP and HTTPS, or it uses host ports.
@@ -101,9 +99,9 @@ func (c *Conversion) ChartExposure(values, service Field) []*Object {
 func (c *Conversion) FindReplacementServices(values Field) []*Object {
 	release := releaseName(values.object)
 	namespace := targetNamespace(values.object)
-	// The chart is not rendered, so the labels of the proxy's pods must be guessed. labels lists the possible values of each label. A Service
-	// selects the proxy if its selector has the name label, and asks only for these values.
-	labels := map[string][]string{
+	// The chart is not rendered, so the labels of the proxy's pods must be guessed. A Service is taken to select the proxy if its selector
+	// includes app.kubernetes.io/name, and each of its labels has one of the possible values below.
+	possibleValuesByLabel := map[string][]string{
 		"app.kubernetes.io/name":      {cmp.Or(values.Key("nameOverride").peekText(), c.product.Charts[0])},
 		"app.kubernetes.io/instance":  {release, cmp.Or(values.Key("instanceLabelOverride").peekText(), release+"-"+namespace)},
 		"app.kubernetes.io/component": {"app", "envoy"}, // "app" in Kong's chart, and "envoy" in Contour's
@@ -111,7 +109,9 @@ func (c *Conversion) FindReplacementServices(values Field) []*Object {
 	selectsProxy := func(s *Object) bool {
 		selector := s.Get("spec.selector")
 		hasNameLabel := selector.Key("app.kubernetes.io/name").Exists()
-		differsFromPods := func(key string) bool { return !slices.Contains(labels[key], selector.Key(key).peekText()) }
+		differsFromPods := func(key string) bool {
+			return !slices.Contains(possibleValuesByLabel[key], selector.Key(key).peekText())
+		}
 		return hasNameLabel && !slices.ContainsFunc(selector.Keys(), differsFromPods)
 	}
 	services := slices.DeleteFunc(c.Objects("Service"), func(s *Object) bool {
@@ -165,7 +165,8 @@ func internalAnnotations(annotations Field) (all []Field) {
 	return all
 }
 
-// ReportInternal reports and returns the annotations of a Service that ask a cloud for an internal load balancer.
+// ReportInternal returns the annotations of a Service that ask a cloud for an internal load balancer, and adds a warning about each to the
+// migration report.
 func ReportInternal(annotations Field) []Field {
 	all := internalAnnotations(annotations)
 	for _, f := range all {

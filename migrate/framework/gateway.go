@@ -113,12 +113,12 @@ func (c *Conversion) attachRoutes() {
 	c.routes = slices.DeleteFunc(c.routes, func(r *Route) bool { return len(r.Rules) == 0 || len(r.On)+len(r.Parents) == 0 })
 	c.createGateways()
 	// A copied Gateway or ListenerSet may need another name than its original, because both will exist in the cluster. renamed maps each
-	// original to the name of its copy.
+	// original to the name of its copy. The entry that a generated Gateway adds under the key nil is never read here.
 	renamed := map[*Object]string{}
 	for _, g := range c.gateways {
 		g.Name = c.reserveUnusedName(objectID{snapshot.GatewayGroup, "Gateway", g.Namespace, g.Name})
 		g.layout.Key = snapshot.Key{Namespace: g.Namespace, Name: g.Name}
-		renamed[g.Source] = g.Name // A generated Gateway has no Source, so it only sets the key nil, which the loop below never reads.
+		renamed[g.Source] = g.Name
 		for _, set := range g.listenerSets {
 			renamed[set] = c.reserveUnusedName(objectID{set.Group, set.Kind, set.Namespace, set.Name})
 		}
@@ -241,12 +241,11 @@ func (c *Conversion) addListener(r *Route, l Listener, host string, g *Gateway) 
 				l.Secret, g.secrets[listenerKey])
 		}
 		g.layout.Listen(l.Port, l.Protocol, host, terminateTLS(l.Protocol, l.Secret))
-	// The next two cases are for a certificate from ACME. The condition of the first case has a side effect: it turns ACME on. That case
-	// applies if this fails, and the second case if it succeeds.
+	// The listener needs a certificate from ACME. Testing this case turns ACME on, and the case applies only if that fails.
 	case l.ACME && host != "" && !c.tryEnableACME():
 		r.Source.Get("metadata.name").
 			Differs("it gets the default certificate, because ACME needs a valid email address; give --set acme.email=ADDRESS")
-	case l.ACME && host != "":
+	case l.ACME && host != "": // ACME is on.
 		key := "acme.domains"
 		if strings.HasPrefix(host, "*") {
 			key = "acme.wildcards"
@@ -258,9 +257,9 @@ func (c *Conversion) addListener(r *Route, l Listener, host string, g *Gateway) 
 
 // tryEnableACME writes acme.email into headgate.yaml, which enables ACME. It returns false if there is no valid address.
 func (c *Conversion) tryEnableACME() bool {
-	// The address may come from the old gateway (c.settings), or from the user's --set, which wins. options.Set reports whether the key ends
-	// up with a valid value. If the old gateway has no address, pass the invalid value "missing". The call then succeeds only if the user has
-	// given an address.
+	// The user's --set wins over the address of the old gateway (c.settings), and options.Set reports whether the key ends up with a valid
+	// value. If the old gateway has no address, pass the invalid value "missing". The call then succeeds only if the user has given an
+	// address.
 	email := cmp.Or(c.settings["acme.email"], &settingRequest{values: []string{"missing"}})
 	return c.options.Set("acme.email", email.from.origin(), email.values...)
 }
@@ -333,8 +332,8 @@ func (c *Conversion) writeGateway(g *Gateway) {
 		setManifest := add(set.Kind, set.Namespace, c.renamed[set], spec)
 		c.inheritMetadata(setManifest, set)
 	}
-	// The Gateway needs an address of its own if it, or one of its ListenerSets, cannot be served on the addresses that the edge hosts share.
-	// Record the first reason for that.
+	// The Gateway needs an address of its own if it, or one of its ListenerSets, has a port that the edge hosts use for something else. Record
+	// the first such conflict.
 	for _, part := range c.Manifests[gatewayIndex:] {
 		gatewayManifest.WhyOwnAddress = cmp.Or(gatewayManifest.WhyOwnAddress, c.whyOwnAddress(part))
 	}

@@ -53,14 +53,16 @@ func classIncludes(class config.IngressClass, name string) bool {
 	return class.Name == name || slices.Contains(class.Aliases, name)
 }
 
-// adopt decides which objects stay in place. It runs when the routes are final, and before they are written. originals describes the
-// Gateway API objects as they were before the converter changed them.
-func (c *Conversion) adopt(originals map[any]string) {
-	c.adoptGateways(originals)
+// adopt decides which objects stay in place. It runs when the routes are final, and before they are written. textsBeforeConversion has the
+// JSON of each *Gateway and *Route from before the product's converter ran, which shows whether the converter has changed it.
+func (c *Conversion) adopt(textsBeforeConversion map[any]string) {
+	c.adoptGateways(textsBeforeConversion)
 	c.adoptClasses()
 	c.routes = slices.DeleteFunc(c.routes, func(r *Route) bool { return c.Adoption.Includes(r.Source) })
 	c.dropUnusedGateways()
-	c.confirmUncopied() // marks the IngressRoutes that need no copy as reviewed, so that the daemon does not block their hosts
+	// Traefik's IngressRoutes that need no copy, such as the one for its dashboard, must be marked as reviewed in headgate.yaml. Otherwise the
+	// daemon would block their hosts.
+	c.confirmUncopied()
 	for _, r := range c.routes {
 		warnIfManaged(r.Source) // The copy of an object that Helm or a controller manages will not follow its changes.
 	}
@@ -93,8 +95,9 @@ func (c *Conversion) dropUnusedGateways() {
 // isPortRedirect reports whether a route redirects a whole port, such as port 80 to HTTPS. Such a route is made from a setting of the
 // installation, and not from a routing object.
 func (c *Conversion) isPortRedirect(r *Route) bool {
-	// The source of such a route is, for example, the old gateway's Deployment. It is recognized by three properties: the report does not
-	// count the source as a route, the source is not one of the product's custom resources, and the route needs generated listeners.
+	// Such a route has generated listeners (r.On), and its source is typically the old gateway's Deployment, which the report does not count
+	// as a route (Uncounted). The report also leaves out some custom resources, such as the IngressRoute for Traefik's dashboard, so exclude
+	// those.
 	return c.Uncounted[r.Source] && c.customResourceKindOf(r.Source) == nil && len(r.On) > 0
 }
 
@@ -120,7 +123,8 @@ func reportCopied(o *Object, why string) {
 // by default. Things that had different addresses in the old gateway must not end up on one, because one of them may have been
 // private.
 func (r *run) needsSeparateAddress(gateway *Manifest) bool {
-	// If an adopted class is served on the shared addresses, only the Gateway with the copies of that class may use them too.
+	// If an adopted Ingress class has the shared addresses, only one Gateway may join it: the one that serves the copied Ingresses of that
+	// class.
 	if sharing := r.sharedAddressGateway; sharing != nil {
 		return sharing.Namespace != gateway.Namespace || sharing.Name != gateway.Name
 	}

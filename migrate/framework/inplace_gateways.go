@@ -18,12 +18,10 @@ import (
 //
 // For example, an HTTPRoute with a foreign basic authentication policy stays, and headgate.yaml attaches an EdgePolicy to it.
 // An HTTPRoute that needs an additional CORS filter must be copied, and so must its Gateway and that Gateway's other routes.
-//
-// The Source of a Gateway or Route is its original object, and c.Adoption collects the settings for headgate.yaml.
 
-// serializeGatewaysAndRoutes serializes each copied Gateway and each route, without its policies. It is called before and after the
+// serializeGatewaysAndRoutes returns the JSON of each *Gateway and each *Route, without its policies. It is called before and after the
 // product's converter runs. If an object's text is the same both times, the converter has added nothing but policies, so the original can
-// be served in place. The keys of the result are *Gateway and *Route.
+// be served in place.
 func (c *Conversion) serializeGatewaysAndRoutes() map[any]string {
 	texts := map[any]string{}
 	for _, g := range c.gateways {
@@ -55,7 +53,8 @@ func (c *Conversion) serializeGatewaysAndRoutes() map[any]string {
 func (c *Conversion) adoptGateways(originals map[any]string) {
 	converted := c.serializeGatewaysAndRoutes()
 	changed := func(part any) bool { return originals[part] != converted[part] }
-	candidates := slices.DeleteFunc(c.Gateways(), (*Gateway).isGenerated) // A generated Gateway has no original to adopt.
+	// Only a copied Gateway has an original (g.Source) that could be adopted.
+	candidates := slices.DeleteFunc(c.Gateways(), (*Gateway).isGenerated)
 	copyReasons := map[*Gateway]string{}
 	for _, g := range candidates {
 		if why := c.whyGatewayIsCopied(g, changed); why != "" {
@@ -110,13 +109,13 @@ func (c *Conversion) whyGatewayIsCopied(g *Gateway, changed func(any) bool) stri
 	if changed(g) {
 		return "headgate needs other listeners or TLS settings than it has"
 	}
-	// g.checks is the gateway-wide access control. In place, a check must cover all hosts. That does not matter for a Closed Gateway, which
-	// rejects all requests anyway.
+	// g.checks lists the gateway-wide access checks, such as a login for all routes. A Gateway can only be adopted if no host is exempt from
+	// them. The exception is a Closed Gateway, which rejects all requests anyway.
 	if !g.Closed && slices.ContainsFunc(g.checks, func(k gatewayCheck) bool { return !k.coversAllHosts }) {
 		return "some hosts must be exempt from a gateway-wide check, and would stay exempt whatever happens to their routes and policies"
 	}
-	// An access policy of the old gateway that targets this Gateway must be replaced by one of the Gateway's EdgePolicies. Otherwise the
-	// daemon would make the Gateway fail closed. foreignSources lists the old gateway's objects that the EdgePolicies were made from.
+	// The daemon makes a Gateway fail closed if an access policy of the old gateway targets it, unless an EdgePolicy of that Gateway replaces
+	// the policy. foreignSources lists the old gateway's objects that the Gateway's EdgePolicies replace.
 	for _, f := range c.foreignPolicies(g.Source) {
 		if f.Effect == foreign.FailsClosed && !g.Closed && !slices.Contains(foreignSources(g.Policies), f.ForeignObject) {
 			return fmt.Sprintf("no policy for the whole Gateway replaces %s", f.ForeignObject)
@@ -203,16 +202,16 @@ func (c *Conversion) foreignPolicies(target *Object) (findings []foreign.Finding
 	return findings
 }
 
-// adoptGateway adds a Gateway and its routes to headgate.yaml, together with the policies that they need.
+// adoptGateway adds a Gateway and its routes to the settings for headgate.yaml (c.Adoption), together with the policies that they need.
 func (c *Conversion) adoptGateway(g *Gateway) {
 	name := g.Source.Namespace + "/" + g.Source.Name
 	// Exclusive reserves the addresses for this Gateway. Shadow leaves writing its status to the old controller until --take-over.
 	entry := config.Gateway{Name: name, Addresses: g.addresses, Exclusive: true, Shadow: !c.options.TakeOver}
 	c.Adoption.Gateways = append(c.Adoption.Gateways, entry)
 	c.Adoption.Objects = slices.Concat(c.Adoption.Objects, []*Object{g.Source}, g.listenerSets)
+	// These are the old gateway's annotations and policies on the Gateway. The daemon would fail closed because of them. So the entries that
+	// attachTo adds to headgate.yaml both attach the EdgePolicies, and declare these findings as replaced.
 	findings := append(c.foreignAnnotations(g.Source), c.foreignPolicies(g.Source)...)
-	// attachTo adds entries to headgate.yaml that attach the policies. The entries also declare that the policies replace the old gateway's
-	// annotations and policies (findings), so that the daemon does not fail closed because of them.
 	c.attachTo(g.Source, attachment{policies: g.Policies, closed: g.Closed, findings: findings})
 	for _, r := range g.routes {
 		if !c.Adoption.Includes(r.Source) {
@@ -262,8 +261,8 @@ func (c *Conversion) adoptRoute(r *Route) {
 // policiesForWholeRoute returns the policies that all rules have. They are attached to the route, so that they also cover a rule that is
 // added later.
 //
-// The result is empty if some rule gets its policies through its ExtensionRef filters. That only works while the rule's policies are
-// exactly the replacements of those filters. Moving one of them to the route would break that match.
+// The result is empty if some rule gets its policies through its ExtensionRef filters, such as Traefik Middlewares. Such a rule needs no
+// name, but it must keep exactly the policies that replace its filters. So none of them can move to the route.
 func (c *Conversion) policiesForWholeRoute(r *Route) []*Policy {
 	common := r.policiesOf(r.Rules[0])
 	for _, rule := range r.Rules {

@@ -13,9 +13,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// unusedPrefix is an annotation prefix that no chart uses. By default, headgate applies the annotations of ingress-nginx, which the old
-// gateway has ignored. To keep ignoring them, the migration writes this prefix into the setting annotationsPrefix. An ignored annotation
-// that restricts access then counts as another product's access control, and its Ingress fails closed.
+// unusedPrefix is an annotation prefix that no chart uses. By default, headgate applies the annotations of ingress-nginx, whereas the old
+// gateway has ignored them. So the migration sets annotationsPrefix to this prefix, which makes headgate ignore them too. That exposes
+// nothing: if an ignored annotation restricts access, headgate makes its Ingress fail closed.
 const unusedPrefix = "ingress.headgate.io"
 
 // classPlan decides which Ingresses of one installation of the old gateway headgate can adopt, which means to serve them in place,
@@ -104,8 +104,8 @@ func (c *Conversion) planClass(installation *Installation) *classPlan {
 }
 
 // mainGatewayOf returns the generated Gateway that would serve an installation's ordinary Ingresses, or nil. Generated Gateways are told
-// apart by a label, and the main one has the shortest. The others have a word for their purpose added, such as "internal" for an internal
-// load balancer.
+// apart by a label, which is a suffix of their name. A Gateway for a special purpose has an additional word in its label, such as
+// "internal" for an internal load balancer. So the main Gateway has the shortest label.
 func mainGatewayOf(installation *Installation) *Gateway {
 	var best *Gateway
 	for _, g := range installation.Gateways {
@@ -148,7 +148,7 @@ func (p *classPlan) whyNotAdopted() string {
 	// Without --class-address, the class would be served on the addresses that the edge hosts share. That is only safe if the input has no
 	// other gateway, because one of several may be private.
 	usesSharedAddresses := len(p.addresses) == 0
-	isSecondaryGateway := p.gateway.label != ""
+	isSecondaryGateway := p.gateway.label != "" // Only the first generated Gateway has no suffix in its name.
 	severalGateways := isSecondaryGateway || len(p.ownInstallations) > 1 || len(p.Products) > 1
 	if usesSharedAddresses && severalGateways {
 		return fmt.Sprintf("the input has several gateways, and one address would publish the routes of a private one; "+
@@ -170,8 +170,8 @@ func (c *Conversion) chooseRedirectMode(plans []*classPlan) redirectMode {
 		}
 		// In a tie, the earlier mode wins. The exception is an old gateway that redirects all of port 80 to HTTPS. redirectAlways then wins, so
 		// that an Ingress that is added later is redirected as the old gateway would have done.
-		matchesInstallation := mode == redirectAlways && slices.ContainsFunc(c.routes, c.isPortRedirect)
-		winsTie := count == fewest && matchesInstallation
+		matchesOldGateway := mode == redirectAlways && slices.ContainsFunc(c.routes, c.isPortRedirect)
+		winsTie := count == fewest && matchesOldGateway
 		if i == 0 || count < fewest || winsTie {
 			fewest = count
 			c.redirects = mode
@@ -256,9 +256,8 @@ func (p *classPlan) hostsOfCopies(copyReasons map[*Object]string) map[string]*Ob
 			}
 		}
 	}
-	// The old gateway may redirect all of port 80 to HTTPS. Ingresses that stay in place get that redirect from a setting, but copies need the
-	// converted redirect route. So that route is only written if there is some copy. It has no hostnames, so it then occupies the catch-all
-	// host.
+	// The old gateway may redirect all of port 80 to HTTPS. Ingresses that stay in place get that redirect from a setting, so the converted
+	// redirect route is needed only if something is copied. That route has no hostnames, so it then takes the catch-all host too.
 	if len(copyByHost) > 0 && len(redirects) > 0 {
 		copyByHost[""] = cmp.Or(copyByHost[""], redirects[0].Source)
 	}
@@ -270,7 +269,8 @@ func (p *classPlan) whyCopied(o *Object) string {
 	if o.Get("spec.defaultBackend").Exists() && len(o.Get("spec.rules").Items()) > 0 {
 		return "it has both rules and a default backend"
 	}
-	// If the edge hosts also serve real Ingresses of ingress-nginx, they cannot ignore its annotations (see unusedPrefix).
+	// Normally the migration turns off the annotations of ingress-nginx, because the old gateway has ignored them. That is not possible if the
+	// edge hosts must also serve Ingresses that need them.
 	if p.inputHasIngressNginx() && len(o.Annotations(annotations.DefaultPrefix+"/")) > 0 {
 		return "headgate would apply its annotations for ingress-nginx"
 	}
@@ -402,7 +402,7 @@ func (p *classPlan) writeClass() {
 			p.RequestSetting(p.installation.From, "defaultCertificate", secret.String())
 		}
 	}
-	// If the class uses the shared addresses, only one Gateway may use them too: the one with the copies of this class. Record which it is.
+	// If the class uses the shared addresses, no Gateway may join it there, except the one that serves its copied Ingresses.
 	if len(p.addresses) == 0 {
 		p.sharedAddressGateway = p.gateway
 	}
@@ -427,8 +427,8 @@ func (p *classPlan) adoptIngress(o *Object) {
 		rule := r.Rules[ruleIndex]
 		inherited := p.classPolicies()
 		ingressPolicies := slices.DeleteFunc(r.policiesOf(rule), func(policy *Policy) bool { return slices.Contains(inherited, policy) })
-		// If the converted rule fails closed, the Ingress must do so too. Each of the old gateway's annotations (findings) gets an entry in
-		// headgate.yaml that declares it replaced. Without that, the daemon would make the Ingress fail closed.
+		// If the converted rule fails closed, the Ingress must do so too. attachTo also declares the old gateway's annotations as replaced,
+		// because the daemon would otherwise make the Ingress fail closed.
 		p.attachTo(o, attachment{policies: ingressPolicies, closed: rule.closed, findings: p.foreignAnnotations(o)})
 		return
 	}

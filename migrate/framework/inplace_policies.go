@@ -12,16 +12,15 @@ import (
 )
 
 // In an in-place migration, headgate serves the old gateway's objects unchanged, so they cannot reference an EdgePolicy themselves. This
-// file writes entries for the "policies" list of headgate.yaml instead. An entry attaches a policy, and names the old gateway's ("foreign")
-// objects that the policy replaces, such as a Traefik Middleware. Those objects are then "mapped". The daemon makes a route fail closed if
-// it has foreign access control that is not mapped.
-//
-// For example, this entry applies the EdgePolicy shop/office to one Ingress, in place of the Middleware shop/vpn:
+// file attaches the policies through the "policies" list of headgate.yaml instead. For example, this entry of the list (a
+// config.DefaultPolicy) applies the EdgePolicy shop/office to one Ingress, in place of the Traefik Middleware shop/vpn:
 //
 //	{use: shop/office, targets: [Ingress/shop/web], replaces: [{object: Middleware/shop/vpn, fingerprint: ...}]}
 //
-// In Go, an entry is a config.DefaultPolicy. Its fingerprint is a hash of the foreign object's rules, by which the daemon notices later
-// edits. An entry without a policy only marks the foreign object as reviewed, so that it does not block any route.
+// The Middleware is a "foreign" object, because it belongs to the old gateway. The daemon makes every route that uses it fail closed, until
+// an entry "maps" it by naming it in replaces. The fingerprint is a hash of its rules, by which the daemon notices later edits.
+//
+// An entry without a policy only marks the foreign object as reviewed, so that it does not block any route.
 
 // attachment lists the policies that an object, or one of its rules, needs.
 type attachment struct {
@@ -43,7 +42,7 @@ func keyOf(o *Object) claim.Key {
 	return claim.Key{Kind: o.Kind, Key: snapshot.Key{Namespace: o.Namespace, Name: o.Name}}
 }
 
-// mapper returns the daemon's own logic for finding the foreign objects that need a mapping, applied to the migration's input.
+// mapper returns the code that the daemon uses to decide which foreign objects need a mapping. Here it works on the migration's input.
 func (r *run) mapper() foreign.Mapper {
 	return foreign.Mapper{Objects: r.originals().Objects}
 }
@@ -144,15 +143,14 @@ func (c *Conversion) mapEverywhere(referrer *Object, filter claim.Key) {
 	}
 }
 
-// classPolicies returns the policies for all Ingresses of a class. A classPlan covers the Ingresses of one installation of the old gateway,
-// which become one Ingress class in headgate.yaml. The installation's gateway-wide access checks have been attached to a generated Gateway,
-// p.gateway. In an in-place migration, the Ingress class needs these checks too.
-//
-// The Gateway may have only a variant of a check's policy, which exempts some hosts (exemptsHosts). The class gets the original policy
-// instead, because it needs no exemptions. A host is exempt for one of two reasons:
-//   - Its redirect to HTTPS lacks the check. But an Ingress redirects to HTTPS before its checks run.
-//   - One of its rules must skip the check. But such an Ingress is converted to an HTTPRoute, and is not served in place.
+// classPolicies returns the policies that all Ingresses of a class need: the access checks that the old gateway applies to all its routes.
+// p is the plan for that Ingress class. The checks have already been attached to p.gateway, the Gateway that would serve the Ingresses if
+// they were converted to HTTPRoutes.
 func (p *classPlan) classPolicies() []*Policy {
+	// The Gateway may have a variant of a check's policy that exempts some hosts. Drop such variants, and let the loop add the original
+	// policies. The class needs no exemptions, because neither reason for one applies to it:
+	//   - A host's redirect to HTTPS lacks the check. But an Ingress redirects to HTTPS before its checks run.
+	//   - A rule must skip the check. But its Ingress is then converted to an HTTPRoute, and is not served in place.
 	policies := slices.DeleteFunc(slices.Clone(p.gateway.Policies), func(policy *Policy) bool { return policy.exemptsHosts })
 	for _, check := range p.gateway.checks {
 		if check.Policy != nil && !check.failedToConvert() {
@@ -206,7 +204,8 @@ func (c *Conversion) usePolicyFor(p *Policy, referrer *Object) string {
 // foreignSources returns the middlewares, plugins and policies that some policies were made from.
 func foreignSources(policies []*Policy) []claim.Key { return readableObjects(fieldsOf(policies)) }
 
-// readableObjects returns the foreign objects that contain the fields, except for kinds that the daemon cannot read.
+// readableObjects returns the foreign objects that contain the fields. It leaves out those that the daemon cannot read from the cluster,
+// such as a Middleware that is defined in one of Traefik's own files.
 func readableObjects(fields []Field) (objects []claim.Key) {
 	for _, f := range fields {
 		if f.object != nil && foreign.Readable(keyOf(f.object)) {

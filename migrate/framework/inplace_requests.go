@@ -14,9 +14,8 @@ import (
 // "copied", which means converted to HTTPRoutes. Sample requests are routed as the old gateway would and as headgate would, and the
 // results are compared.
 //
-// A classPlan, p, describes one installation of the old gateway, and p.ingresses are its Ingresses. The old gateway itself is not available
-// for the comparison. But its objects have already been converted to routes that reproduce its behavior (p.gateway.routes). So "the old
-// gateway's rule" for a request is the converted rule that gets the request.
+// The old gateway itself is not available for the comparison. But its objects have already been converted to routes that reproduce its
+// behavior. So "the old gateway's rule" for a request is the converted rule that gets the request.
 
 // redirectMode says which HTTP requests headgate redirects to HTTPS. It applies to all Ingresses.
 type redirectMode string
@@ -64,8 +63,10 @@ type matchedRule struct {
 	rule  *Rule
 }
 
-// compareRequests routes sample requests for the hosts of an Ingress twice: by the converted routes, which behave like the old gateway,
-// and by the Ingresses as headgate reads them. For example, Traefik gives /admin.php to the prefix /admin, and headgate gives it to /.
+// compareRequests routes sample requests for the hosts of an Ingress twice: by the converted routes, which behave like the old gateway, and
+// by the Ingresses as headgate reads them. For example, Traefik gives /admin.php to the prefix /admin, and headgate gives it to /.
+//
+// p is the plan for one Ingress class. p.ingresses are the Ingresses of that class, and p.gateway.routes are the converted routes.
 func (p *classPlan) compareRequests(ingress *Object, mode redirectMode) comparison {
 	result := comparison{notes: map[string]bool{}}
 	for _, ownPath := range pathsOf(ingress) {
@@ -82,8 +83,8 @@ func (p *classPlan) compareRequests(ingress *Object, mode redirectMode) comparis
 			inHeadgate := matchInHeadgate(pathsOnHost, path)
 			oldHTTPRule := p.oldGatewayRule(gatewayv1.HTTPProtocolType, ownPath.host, path)
 			oldHTTPSRule := p.oldGatewayRule(gatewayv1.HTTPSProtocolType, ownPath.host, path)
-			// Suppose that no Ingress matches the request, but the old gateway sent it to another object, such as a catch-all route. That only gets
-			// a note. A route that merely redirects a whole port to HTTPS does not count as such an object.
+			// Add a note if the old gateway sent the request to another object, such as a catch-all route, and no Ingress matches it in headgate. A
+			// route that merely redirects a whole port to HTTPS does not count as such an object.
 			oldRoute := cmp.Or(oldHTTPSRule.route, oldHTTPRule.route)
 			wentToOtherObject := oldRoute != nil && !p.isPortRedirect(oldRoute) && oldRoute.Source != ingress
 			if inHeadgate.ingress == nil && wentToOtherObject {
@@ -117,8 +118,8 @@ type sample struct {
 	redirected bool        // whether headgate redirects the HTTP request to HTTPS
 }
 
-// compareSchemes compares a sample with the old gateway's rules for HTTP and for HTTPS, and records the differences in result. If headgate
-// serves the request, both gateways must agree on whether it is served over plain HTTP. The backends are then compared for each scheme.
+// compareSchemes compares a sample with the old gateway's rules for HTTP and for HTTPS, and records the differences in result. First it
+// checks that both gateways either serve the request over plain HTTP, or do not. Then it compares the backends for each scheme.
 func (p *classPlan) compareSchemes(result *comparison, s sample, oldHTTPRule, oldHTTPSRule matchedRule) {
 	wasServedOverHTTP := oldHTTPRule.rule != nil && !redirectsToHTTPS(oldHTTPRule.rule)
 	if isServedNow := s.inHeadgate.ingress != nil; isServedNow {
@@ -161,7 +162,8 @@ func (p *classPlan) compareBackends(result *comparison, s sample, oldRule matche
 	if !servedBefore && !servedNow { // Both return 404.
 		return
 	}
-	isPrefixWithoutSlash := strings.TrimSuffix(s.inHeadgate.path, "/") == s.path // such as /app for the prefix /app/
+	// For example, headgate gives the request /app to the prefix /app/.
+	isPrefixWithoutSlash := strings.TrimSuffix(s.inHeadgate.path, "/") == s.path
 	if !servedBefore {
 		if isPrefixWithoutSlash {
 			result.notes[fmt.Sprintf("%s is served, too, because an Ingress ignores the slash at the end of a prefix", request)] = true
@@ -333,9 +335,9 @@ func redirectsToHTTPS(rule *Rule) bool {
 	return toHTTPS && keepsHostAndPath && toDefaultPort
 }
 
-// policySignature returns a text that is equal for two rules if they have the same access control. It consists of the rule's flag "closed",
-// which means that the rule rejects all requests, and the pointers to its policies. Pointers are enough, because the conversion reuses one
-// Policy for the same name and spec.
+// policySignature returns a text that is equal for two rules if they have the same access control, such as "false 0xc000123450". The first
+// word says whether the rule rejects all requests (closed). The pointers to its policies follow. Pointers are enough, because the
+// conversion reuses one Policy for the same name and spec.
 func (r *Route) policySignature(rule *Rule) string {
 	text := fmt.Sprint(rule.closed)
 	for _, p := range r.policiesOf(rule) {

@@ -36,8 +36,8 @@ type Object struct {
 	// object.
 	UnreliableReason string
 
-	// These are sets of field paths. For example, converting spec.tls adds "spec.tls" to convertedPaths. It adds the parents "spec" and "",
-	// which is the root of the object, to visitedParents.
+	// convertedPaths holds the paths of the fields that a converter has read, such as "spec.tls". visitedParents holds the paths of their
+	// parents: in this example "spec", and "" for the root of the object.
 	convertedPaths, visitedParents map[string]bool
 	findings                       []*finding      // messages about its fields, for the migration report
 	accepted                       report.Accepted // the findings that the user has accepted with --accept
@@ -181,7 +181,7 @@ func (o *Object) reportDuplicate(other *Object, kind Kind) {
 	// Most objects of the following kinds have nothing to do with the gateway. So only record the duplicate here. It can be reported later, if
 	// the object is read.
 	generalKinds := []string{"Namespace", "ConfigMap", "Certificate", "Application", "HelmRelease", "OCIRepository"}
-	isReadForNetworkPolicies := netpol.Reads(o.Group, o.Kind) // the policies themselves, Services and workloads
+	isReadForNetworkPolicies := netpol.Reads(o.Group, o.Kind) // true for network policies, Services and workloads
 	if isReadForNetworkPolicies || slices.Contains(generalKinds, o.Kind) {
 		o.UnreliableReason = fmt.Sprintf(message, other.Origin)
 		return
@@ -206,14 +206,14 @@ func (o *Object) differsInProductAnnotation(other *Object) bool {
 
 // mayDifferInAccessControl reports whether another version of the object might restrict access in a way that this one does not.
 func (o *Object) mayDifferInAccessControl(other *Object, kind Kind) bool {
-	// Two kinds of object are assumed not to: an object of Gateway API that is not a route, such as a Gateway, and an object whose kind lists
-	// the whole spec in Harmless, the fields that never restrict access.
+	// The difference is assumed to be harmless in two cases. The first is a Gateway API object that is not a route, such as a Gateway. The
+	// second is a kind whose whole spec is listed in Harmless, the list of fields that never restrict access.
 	isGatewayAPINonRoute := o.Group == snapshot.GatewayGroup && !slices.Contains(RouteKinds(), o.Kind)
 	specIsDeclaredHarmless := slices.Contains(kind.Harmless, "spec")
 	if isGatewayAPINonRoute || specIsDeclaredHarmless {
 		return false
 	}
-	// For another product's policy, a route or a custom resource, any difference may concern access control.
+	// For all remaining kinds except Ingress, such as policies, routes and custom resources, any difference may concern access control.
 	if _, isPolicy := snapshot.ForeignKind(o.APIVersion, o.Kind); isPolicy || o.Kind != "Ingress" {
 		return true
 	}

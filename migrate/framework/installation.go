@@ -99,7 +99,7 @@ func (c *Conversion) installationsOf(class string) []*Installation {
 func (c *Conversion) InstallationOf(o *Object, class string) *Installation {
 	candidates := c.installationsOf(class)
 	if len(candidates) == 0 {
-		scope := Scope{Classes: strings.Fields(class)} // The list is empty if class is "".
+		scope := Scope{Classes: strings.Fields(class)} // a list with just this class, or an empty list if class is ""
 		return c.AddInstallation(&Installation{Name: cmp.Or(class, c.product.Command), Scope: scope})
 	}
 	for _, installation := range candidates {
@@ -110,8 +110,8 @@ func (c *Conversion) InstallationOf(o *Object, class string) *Installation {
 	return nil
 }
 
-// SeparateGateway returns the label of the generated Gateway for an object. A migration can generate several Gateways, and tells them apart
-// by their labels. The converter passes the label that it has chosen for the object's class.
+// SeparateGateway returns the label of the generated Gateway for an object. A label is a suffix of the Gateway's name that tells generated
+// Gateways apart; it is not a Kubernetes label. The converter passes the label that it has chosen for the object's class.
 //
 // Two installations with the same class need separate Gateways, because one of them may be private. So only the first installation of a
 // class keeps the given label. For a second one, named "internal" in the namespace "ops", the label "web" becomes "web-ops-internal".

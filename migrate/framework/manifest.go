@@ -12,9 +12,8 @@ import (
 	"headgate/migrate/report"
 )
 
-// This file builds the output of `headgate migrate`. The input is the old gateway's objects: an Object is one of them, and a Field is
-// a value inside one. A Conversion converts the objects of one product, such as Traefik, and a run holds the state that all Conversions
-// share, such as the input (in). A Map is a generic JSON object, and ToMap makes a deep copy that has only generic JSON values.
+// This file builds the output of `headgate migrate`. The input is the old gateway's objects: an Object is one of them, and a Field is a
+// value inside one. A Conversion converts the objects of one product, such as Traefik.
 
 const (
 	gatewayAPI = snapshot.GatewayGroup + "/v1"
@@ -50,7 +49,7 @@ func newManifest(from *Object, apiVersion string, id objectID, body Map) *Manife
 	return m
 }
 
-// Map returns the whole manifest as generic JSON values.
+// Map returns a deep copy of the whole manifest, as a generic JSON object.
 func (m *Manifest) Map() Map {
 	meta := Map{"name": m.Name, "annotations": m.Annotations}
 	if m.Namespace != "" {
@@ -96,9 +95,11 @@ func validObjectName(kind, text string) string {
 	return cmp.Or(strings.Trim(truncated, ".-"), "converted")
 }
 
-// reserveName returns a valid name that neither the input nor the output uses, and that is as close to the wanted name as possible. content
-// is the object's body. A second call with the same wanted name and content returns the same name, with isNew set to false. If content is
-// nil, every call reserves a new name.
+// reserveName returns a valid name that neither the input (r.in) nor the output uses, and that is as close to the wanted name as possible.
+// The reserved names are kept in the run, which the Conversions of all products share.
+//
+// content is the object's body. A second call with the same wanted name and content returns the same name, with isNew set to false. If
+// content is nil, every call reserves a new name.
 func (r *run) reserveName(wanted objectID, content any) (name string, isNew bool) {
 	wanted.name = validObjectName(wanted.kind, wanted.name)
 	if r.in.objects[wanted] != nil {
@@ -147,7 +148,7 @@ func (c *Conversion) inheritMetadata(m *Manifest, source *Object) {
 		if hasAnyPrefix(name, c.product.Annotations) { // The annotations of the old product have been converted.
 			continue
 		}
-		// The annotations of any other gateway product are kept only on a Gateway.
+		// productOf is nil for an ordinary annotation, which is always kept. An annotation of another gateway product is kept only on a Gateway.
 		if source.Kind == "Gateway" || productOf(name) == nil {
 			m.Annotations[name] = source.Annotation(name).peekText() // reads the value without marking it as converted
 		}
@@ -220,8 +221,8 @@ func (m *Manifest) appendToAnnotation(annotation, entry string) {
 	}
 }
 
-// annotateReplaced adds an annotation to m that lists the old gateway's policies and annotated Services that were converted into m. It
-// finds them among the objects of the input fields from, and of the fields that the policies were made from.
+// annotateReplaced adds an annotation to m that lists the old gateway's policies and annotated Services that were converted into m. from
+// lists the input fields that m was made from, and policies are m's EdgePolicies, which were made from input fields too.
 //
 // These objects stay in the cluster. Without the annotation, the daemon would take them for access control that it does not enforce, and
 // make m fail closed.

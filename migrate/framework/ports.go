@@ -14,9 +14,6 @@ import (
 // port 22 for SSH. What happens then depends on the listener's protocol:
 //   - An HTTP, HTTPS or TLS listener on such a reserved port is dropped, because headgate would refuse it.
 //   - A TCP or UDP listener is kept, but its Gateway needs an IP address of its own.
-//
-// The type run holds the state of the whole migration. The type Conversion embeds run, and holds the converted routes and Gateways of one
-// old gateway product. The methods Differs and Note of an input field add a warning or an informational line to the migration report.
 
 // schemeOf returns the scheme with which nginx accepts a protocol, or "" for TCP and UDP, which the kernel forwards.
 func schemeOf(protocol gatewayv1.ProtocolType) model.Scheme {
@@ -47,8 +44,8 @@ func (r *run) whyPortRefused(port int, protocol gatewayv1.ProtocolType) string {
 		protocol, port, r.settingThatReserves(port))
 }
 
-// dropRefusedListeners removes from the migration's output the listeners that headgate would refuse, and detaches their routes. That
-// cannot expose anything, because the whole port is then not served.
+// dropRefusedListeners removes from the migration's output the listeners that headgate would refuse, and detaches their routes. That cannot
+// expose anything, because the whole port is then not served. Each affected route gets a warning in the migration report (Differs).
 func (c *Conversion) dropRefusedListeners() {
 	for _, r := range c.routes {
 		reportIfRefused := func(port int, protocol gatewayv1.ProtocolType) bool {
@@ -119,13 +116,13 @@ func (r *run) whyOwnAddress(m *Manifest) string {
 		port := listener.Key("port").Int()
 		protocol := gatewayv1.ProtocolType(listener.Key("protocol").Text())
 		setting := r.settingThatReserves(port)
-		for _, l := range r.options.Listeners {
-			// The port may also be taken by l, one of the edge hosts' own HTTP or HTTPS listeners. Listeners with the same scheme can share a port,
-			// but, for example, plain TCP and HTTPS cannot share port 443. A UDP listener conflicts only if l also serves HTTP/3, which runs over
-			// UDP.
-			sameTransport := protocol != gatewayv1.UDPProtocolType || l.HTTP3
-			if sameTransport && int(l.Address.Port()) == port && l.Scheme != schemeOf(protocol) {
-				setting = "listeners." + string(l.Scheme)
+		// Check whether one of the edge hosts' own HTTP or HTTPS listeners has the port. Listeners with the same scheme can share a port, but
+		// plain TCP and HTTPS, for example, cannot share port 443.
+		for _, hostListener := range r.options.Listeners {
+			// The hosts' listeners use UDP only for HTTP/3.
+			sameTransport := protocol != gatewayv1.UDPProtocolType || hostListener.HTTP3
+			if sameTransport && int(hostListener.Address.Port()) == port && hostListener.Scheme != schemeOf(protocol) {
+				setting = "listeners." + string(hostListener.Scheme)
 			}
 		}
 		if setting != "" {

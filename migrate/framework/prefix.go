@@ -14,9 +14,11 @@ import (
 // expandStringPrefixes completes the rules that were converted from a product that compares prefixes as strings. There, /admin also matches
 // /admin.php. Gateway API matches only whole segments, so each such rule gets an additional match with a regex, such as /admin[^/].*.
 //
-// Sometimes that regex cannot reproduce the old behaviour, and the reason is called an "obstacle". The rule then gets no regex, and the
-// migration report lists the route as different. But if the rule restricts access, /admin.php must not fall through to an unprotected rule.
-// So the regex goes into a new rule that responds with 404.
+// Sometimes that regex cannot reproduce the old behavior, for example because the rule rewrites its prefix. Such a reason is called an
+// "obstacle". The rule then gets no regex, and the migration report lists the route as different.
+//
+// If a rule with an obstacle restricts access, /admin.php must not fall through to an unprotected rule. So the regex goes into a new rule
+// that responds with 404.
 func (c *Conversion) expandStringPrefixes() {
 	// The first loop only collects the changes, and the second loop applies them. Otherwise a regex that was just added would count as a
 	// competing rule when the next regex is computed.
@@ -122,8 +124,9 @@ func (c *Conversion) continuationRegex(r *Route, rule *Rule) (pattern, obstacle 
 		pattern += "(?!" + strings.Join(slices.Compact(exclusions), "|") + ")"
 	}
 	pattern += "[^/].*"
-	// Another regex cannot be excluded. It is an obstacle if it may match the same paths and is not longer, because the new regex could then
-	// beat it. Whether they may overlap is judged by the literal text with which the other regex starts.
+	// The paths of another regex cannot be excluded, so the new regex must not beat it. The longer regex wins. So the other regex is an
+	// obstacle if it is not longer than the new one, and both may match the same path. That is judged by the literal text at its start, such
+	// as /adm in /adm.*.
 	for _, otherRegex := range otherRegexes {
 		literal := LiteralPrefix(otherRegex)
 		mayOverlap := strings.HasPrefix(prefix, literal) || extendsLastSegment(literal, prefix)

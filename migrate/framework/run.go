@@ -115,8 +115,8 @@ func Convert(in *Input, products []Product, o Options) *Result {
 // findProductsInUse returns a Conversion for each product that appears in the input, and makes it the owner of the Ingresses of its
 // classes.
 //
-// An Ingress without a class could belong to any product. If there is only one product to look for, such an Ingress counts as a sign that
-// the product is in use (servesClassless). If there are several, it proves nothing, and convertProduct assigns it later.
+// If the user asks for only one product, an Ingress without a class is taken to belong to it (servesClassless), and so shows that the
+// product is in use. With several products, such an Ingress could belong to any of them, so convertProduct assigns it later.
 func (r *run) findProductsInUse(products []Product) []*Conversion {
 	var found []*Conversion
 	for _, p := range products {
@@ -135,8 +135,8 @@ func (r *run) findProductsInUse(products []Product) []*Conversion {
 
 // convertProduct converts all objects of one product, and adds the result to the output.
 func (c *Conversion) convertProduct() {
-	// Take the Ingresses without a class that still have no owner, if this product serves Ingresses at all. Only such a product declares
-	// annotations. With several products, the first one therefore gets all of these Ingresses.
+	// The first product that serves Ingresses takes all those that have neither a class nor an owner yet. A product serves Ingresses if it
+	// declares annotations for them.
 	c.servesClassless = len(c.product.Annotations) > 0
 	c.claimIngresses()
 
@@ -198,7 +198,7 @@ func (r *run) reportRemainingFindings() {
 			continue
 		}
 		// UnreliableReason is set if the input's version of an object may differ from the cluster's, for example because a Kustomize patch could
-		// not be applied. Warn about that if a converter has read the object (Touched).
+		// not be applied. Warn about that if a converter has read the object (Touched), unless it is a Service.
 		if o.UnreliableReason != "" && o.Touched() && o.Kind != "Service" {
 			o.Get("metadata.name").Differs("%s", o.UnreliableReason)
 		}
@@ -286,16 +286,15 @@ func (r *run) sortManifestsForApply() {
 // after all, so it is reported as not served.
 func (r *run) recordUnconverted(o *Object) {
 	parents := o.Get("spec.parentRefs").Items()
-	// A parent is "foreign" if it is known to belong to another controller. That is assumed for every parent that is not a Gateway. It is also
-	// true for a Gateway that is in the input: had it belonged to one of the products, that product would have converted the route.
+	// isForeignParent reports whether a parent belongs to another controller. A parent that is not a Gateway is assumed to. So is a Gateway
+	// that is in the input, because the route would have been converted if one of the products owned that Gateway.
 	isForeignParent := func(ref Field) bool {
 		kind := cmp.Or(ref.Key("kind").peekText(), "Gateway")
 		namespace := cmp.Or(ref.Key("namespace").peekText(), o.Namespace)
 		id := objectID{snapshot.GatewayGroup, kind, namespace, ref.Key("name").peekText()}
 		return kind != "Gateway" || r.in.objects[id] != nil
 	}
-	// The route also belongs to another controller if no Gateway can be missing: the input is a live cluster, or the object has no parents,
-	// like an Ingress.
+	// A Gateway can be missing only from input files, and only for an object with parentRefs, which an Ingress does not have.
 	if r.in.IsFromCluster || len(parents) == 0 || slices.ContainsFunc(parents, isForeignParent) {
 		r.OfOtherControllers = append(r.OfOtherControllers, o)
 		return

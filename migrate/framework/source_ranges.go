@@ -134,9 +134,9 @@ func (c *Conversion) sourceRangesByBalancer() map[string][]Field {
 		name := values.object.Namespace + "/" + values.object.Name
 		all[name] = append(all[name], SourceRangesIn(values)...)
 		// A user may make the chart's Service private, and write a public Service by hand instead. That replacement is then the load balancer.
-		// The release's own entry must go if it has no ranges, because it would look like a second load balancer that is open to everyone.
 		for _, s := range c.replacementServices[name] {
 			all[s.String()] = SourceRangesIn(s.Field)
+			// Drop the release's own entry if it has no ranges. It would look like a second load balancer that is open to everyone.
 			if len(all[name]) == 0 {
 				delete(all, name)
 			}
@@ -183,8 +183,8 @@ func (c *Conversion) convertSourceRanges() {
 	}
 	for _, r := range c.routes {
 		if !r.IsHTTP() {
-			// A policy cannot be enforced on a TCP, UDP or TLS route, so such a route must fail closed. checkRules does that later for each route
-			// that has a policy of its own, so attach it here.
+			// A policy cannot be enforced on a TCP, UDP or TLS route, so such a route must fail closed. Giving the route the policy has that effect:
+			// checkRules later closes every non-HTTP route that has an access policy.
 			r.Policies = append(r.Policies, policy)
 		}
 	}

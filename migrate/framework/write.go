@@ -35,9 +35,11 @@ type routePart struct {
 
 // split divides a route into parts that fit Gateway API's limits. It also decides how the policies of each rule are attached.
 //
-// There are two ways. A filter attaches a policy to one rule, and an annotation attaches it to a whole object. The annotation is used in
-// two cases: all rules have the same policies, or a policy is in another namespace, which a filter cannot reference. An annotation affects
-// all rules of its part, so such a rule can share a part only with rules that have the same policies.
+// Normally each rule references its policies with filters. In two cases, they go into an annotation of the whole part instead:
+//   - All rules have the same policies.
+//   - One of the rule's policies is in another namespace, which a filter cannot reference.
+//
+// The annotation applies to every rule of its part. So rules can share a part only if they need the same annotation.
 func (r *Route) split() (parts []*routePart) {
 	allRulesSharePolicies := !slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return !slices.Equal(rule.Policies, r.Rules[0].Policies) })
 	for _, original := range r.Rules {
@@ -100,7 +102,7 @@ func (c *Conversion) writePart(r *Route, p *routePart, hosts []string) {
 	}
 	sources := []*Object{r.Source}
 	var rules []gatewayv1.HTTPRouteRule
-	inputFields := slices.Clone(r.From) // all input fields that this object is made from
+	inputFields := slices.Clone(r.From) // From lists the fields of the input from which a route or a rule was made.
 	for _, rule := range p.rules {
 		rules = append(rules, c.finalizeRule(r, rule))
 		inputFields = slices.Concat(inputFields, rule.From, fieldsOf(rule.Policies))
@@ -121,7 +123,7 @@ func (c *Conversion) writePart(r *Route, p *routePart, hosts []string) {
 	if len(hosts) > 0 && id.kind != "TCPRoute" && id.kind != "UDPRoute" {
 		spec["hostnames"] = hosts
 	}
-	// Make the name unique. With nil as the content, reserveName never reuses the name of an equal object.
+	// Make the name unique. The nil means that this object never shares its name with an identical one.
 	id.name, _ = c.reserveName(id, nil)
 	manifest := newManifest(r.Source, gatewayAPI, id, Map{"spec": spec})
 	if r.Source.Kind == id.kind {
@@ -135,11 +137,11 @@ func (c *Conversion) writePart(r *Route, p *routePart, hosts []string) {
 	if r.IsHTTP() {
 		c.annotatePolicies(manifest, policies, sources)
 	}
-	// Add two annotations for the daemon. The first names the old gateway's policies that this object replaces. The second has hashes of the
-	// access rules in the input objects, by which the daemon notices if somebody changes those rules later.
+	// The daemon makes a route fail closed if the old gateway has a policy for it. So list the policies that this object has replaced.
 	c.annotateReplaced(manifest, inputFields, policies)
+	// Record hashes of the original objects, so that the daemon notices if somebody later changes their access control.
 	c.annotateOriginals(manifest, r)
-	manifest.Routes = sources // the input routes whose entries in the report depend on this object
+	manifest.Routes = sources // In the report, any problem with this manifest affects the input object r.Source.
 	c.Manifests = append(c.Manifests, manifest)
 }
 
@@ -253,7 +255,8 @@ type grant struct{ serviceNamespace, routeNamespace string }
 // grantedReference is a reference that a ReferenceGrant must allow.
 type grantedReference struct{ routeKind, service string }
 
-// writeGrants adds the ReferenceGrants that finalizeRule has recorded.
+// writeGrants adds the ReferenceGrants that finalizeRule has recorded. The type run holds the state that the Conversions of all products
+// share, so this is done once, at the end of the migration.
 func (r *run) writeGrants() {
 	byNamespaces := func(a, b grant) int {
 		return cmp.Or(cmp.Compare(a.serviceNamespace, b.serviceNamespace), cmp.Compare(a.routeNamespace, b.routeNamespace))

@@ -53,9 +53,9 @@ type job struct {
 	network reach.Network // the network that contains the node
 	// controlTarget is a pod or NodePort to which a port check connects for comparison. If that fails too, the check is inconclusive.
 	controlTarget netip.AddrPort
-	// A source check needs an open TCP port that it can reach through the node. It tries servicePort, the address and port of a service, and
-	// healthPort, the node's health check port. Either may be unset.
-	servicePort, healthPort netip.AddrPort
+	// A source check needs an open TCP port that it can reach through the node. It tries anyServicePort, the address and port of any service
+	// on the node, and then healthPort, the node's healthCheckNodePort. Either may be unset.
+	anyServicePort, healthPort netip.AddrPort
 }
 
 func (j job) pathTo(to netip.AddrPort) pathprobe.Path {
@@ -160,7 +160,7 @@ func (manager *Manager) dueChecks(now time.Time) (jobs []job) {
 	slices.SortFunc(others, func(a, b *check) int { return a.nextRun.Compare(b.nextRun) })
 	due := append(unconfirmed, others...)
 	for i, c := range due[:min(len(due), checksPerSecond)] {
-		// The urgent checks come first in due. Routine checks may only fill the batch up to routinePerSecond.
+		// The urgent checks come first, and may fill the whole batch. A routine check gets only one of the first routinePerSecond places.
 		if i >= routinePerSecond && !c.isUrgent() {
 			break // Only routine checks are left.
 		}
@@ -218,14 +218,14 @@ func (manager *Manager) addJobs(jobs map[checkKey]job, p *port) {
 		admitted := !s.Restricted || slices.ContainsFunc(s.Sources, func(r netip.Prefix) bool { return r.Contains(network.Source) })
 		if s.Transport == model.TCP && admitted {
 			j := job{checkKey: checkKey{node: node, serviceAddress: s.Address}, network: network}
-			// Controls maps each node to the pod or NodePort that the check connects to for comparison. A probe must never go to a forbidden
-			// address, such as a loopback address. Controls is not validated for that, but the service's endpoints (peers) are. So use the target
-			// only if it is one of them.
+			// Controls gives the target of the control probe for each node: a pod or NodePort to which the check connects for comparison. Nothing
+			// has validated that map, so it could hold a forbidden address, such as a loopback address. Use the target only if it is also one of the
+			// service's endpoints (peers), which have been validated.
 			if control := p.requestedDSR.Controls[node]; s.HasPeer(control) {
 				j.controlTarget = control
 			}
 			jobs[j.checkKey] = j
-			sourceJob.servicePort = cmp.Or(sourceJob.servicePort, s.Address)
+			sourceJob.anyServicePort = cmp.Or(sourceJob.anyServicePort, s.Address)
 		}
 		jobs[sourceJob.checkKey] = sourceJob
 	}
@@ -249,7 +249,7 @@ func (manager *Manager) runCheck(ctx context.Context, j job) {
 	portCheckPassed := j.serviceAddress.IsValid() && result == passed
 	sourceCheck := manager.nodeChecks.all[checkKey{node: j.node}]
 	if portCheckPassed && sourceCheck != nil {
-		sourceCheck.servicePort = j.serviceAddress // let the source check use a port that is known to respond
+		sourceCheck.anyServicePort = j.serviceAddress // let the source check use a port that is known to respond
 	}
 	wasExcluded := c.excluded
 	c.running = false

@@ -19,9 +19,9 @@ import (
 type Prober interface {
 	// Answers reports whether the path's destination responds to a TCP handshake that is sent through the node.
 	Answers(ctx context.Context, path pathprobe.Path) (bool, error)
-	// Delivers reports whether a packet with the given source address reaches the path's destination. That address need not be this host's,
-	// because the packet is an ICMP error and gets no response. The error aborts a handshake that this host has begun, and this host can
-	// observe that.
+	// Delivers reports whether a packet with the given source address reaches the path's destination. That address may be a foreign one, to
+	// which any response would be lost. So Delivers begins a TCP handshake from this host's own address, and sends an ICMP error about it from
+	// the given address. If the destination then discards the handshake, the packet has arrived.
 	Delivers(ctx context.Context, path pathprobe.Path, source netip.Addr) (bool, error)
 	// Connects reports whether an ordinary TCP connection from source to peer succeeds.
 	Connects(ctx context.Context, source netip.Addr, peer netip.AddrPort) bool
@@ -36,9 +36,9 @@ const (
 	failed
 )
 
-// run performs the job's check once. If j.serviceAddress is set, it is a load balancer's address and port, and the job checks that the node
-// serves it. Otherwise, the job checks that packets with a client's source address reach the node. If run returns an error, the
-// outcome is inconclusive.
+// run performs the job's check once. If run returns an error, the outcome is inconclusive. There are two kinds of check:
+//   - If j.serviceAddress is set, such as 192.0.2.20:443, the job checks that the node serves that address of a load balancer.
+//   - Otherwise, it checks that packets with a client's source address reach the node.
 func (j job) run(ctx context.Context, prober Prober) (outcome, error) {
 	// Nothing can be sent if the interface to the node's network is down, or if this host has no address there.
 	if j.network.Down || !j.network.Source.IsValid() {
@@ -47,11 +47,11 @@ func (j job) run(ctx context.Context, prober Prober) (outcome, error) {
 	if j.serviceAddress.IsValid() {
 		return j.checkPort(ctx, prober)
 	}
-	// The check of source addresses needs an open TCP port that it can reach through the node. The job has up to two candidates: servicePort
-	// is the address and port of any Service on the node, and healthPort is a healthCheckNodePort. The check passes if it passes for either.
+	// The second kind of check needs an open TCP port that it can reach through the node. It tries the address and port of any Service on the
+	// node, and then the node's healthCheckNodePort. Passing with one of them is enough.
 	verdict := inconclusive
 	var errs []error
-	for _, to := range []netip.AddrPort{j.servicePort, j.healthPort} {
+	for _, to := range []netip.AddrPort{j.anyServicePort, j.healthPort} {
 		if !to.IsValid() {
 			continue
 		}
@@ -132,7 +132,8 @@ func remoteSource(sameFamilyAs netip.Addr) netip.Addr {
 func (j job) neighborSource(path pathprobe.Path) (netip.Addr, bool) {
 	prefix := j.network.Prefix.Masked()
 	for _, a := range []netip.Addr{j.node.Next(), j.node.Prev(), j.node.Next().Next(), j.node.Prev().Prev()} {
-		// The first and the last address of an IPv4 network are not valid as sources. So both neighbors of the address must be in the network.
+		// The first and the last address of an IPv4 network are not valid as sources. An address is neither of them if the addresses before and
+		// after it are in the network too.
 		usable := prefix.Contains(a.Prev()) && prefix.Contains(a.Next())
 		if usable && a != path.Source && a != path.To.Addr() {
 			return a, true

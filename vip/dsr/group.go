@@ -37,14 +37,15 @@ const (
 	// With these limits, the lists Faults and Draining add at most 6 KiB to an offer.
 	maxFaults   = 40
 	maxDraining = 128
-	// forgetAfter is how long a host is remembered after it has left the group. A host that could not use DSR keeps blocking it for that long,
-	// although it is away.
+	// forgetAfter is how long a host is remembered after it has left the group. If that host could not use DSR, it keeps blocking DSR until it
+	// is forgotten.
 	forgetAfter = 10 * time.Minute
 )
 
-// syncRequest asks a host for its pins with a sequence number above After. Each host numbers its pins in the order in which it stores them,
-// and starts again after a restart. So Boot holds the random ID of the process that the number After came from.
+// syncRequest asks a host for its pins with a sequence number above After. Each host numbers its pins in the order in which it stores them.
 type syncRequest struct {
+	// Boot is the random ID of the other host's process, as it was at the last exchange. A restarted process has a new ID and numbers its pins
+	// anew, so After is valid only while this ID matches.
 	Boot  string `json:"boot"`
 	After uint64 `json:"after"`
 	// All also requests the pins that the host has learned from third hosts. Normally each host sends only the pins that it has created. The
@@ -173,24 +174,24 @@ func (manager *Manager) pageOfPins(request syncRequest) syncResponse {
 		if size+listBytes+pinBytes > maxPageBytes {
 			break
 		}
-		p := manager.pinStore.pinsByPort[entry.port][entry.hash]
+		currentPin := manager.pinStore.pinsByPort[entry.port][entry.hash]
 		response.Last = entry.sequence
-		replaced := p.sequence != entry.sequence // The flow has a newer pin, which comes later in the log.
-		requested := p.createdLocally || request.All
-		expired := !p.until.After(now)
+		replaced := currentPin.sequence != entry.sequence // The flow has a newer pin, which comes later in the log.
+		requested := currentPin.createdLocally || request.All
+		expired := !currentPin.until.After(now)
 		if replaced || !requested || expired {
 			continue
 		}
-		at, listed := listIndexes[listKey{entry.port, p.node}]
+		at, listed := listIndexes[listKey{entry.port, currentPin.node}]
 		if !listed {
 			at = len(response.Pins)
 			size += listBytes
-			response.Pins = append(response.Pins, pinList{Port: entry.port, Node: p.node})
-			listIndexes[listKey{entry.port, p.node}] = at
+			response.Pins = append(response.Pins, pinList{Port: entry.port, Node: currentPin.node})
+			listIndexes[listKey{entry.port, currentPin.node}] = at
 		}
 		list := &response.Pins[at]
 		list.Hashes = append(list.Hashes, entry.hash)
-		list.Seconds = append(list.Seconds, uint32(p.until.Sub(now)/time.Second))
+		list.Seconds = append(list.Seconds, uint32(currentPin.until.Sub(now)/time.Second))
 		size += pinBytes
 	}
 	return response
@@ -221,8 +222,8 @@ func (manager *Manager) updateMembers(metadata map[string]string, now time.Time)
 			manager.needsAdapt = true
 			manager.members[name] = m
 		}
-		// Two things besides its offer decide whether a host blocks DSR: whether it is in the group, and whether it has any DSR state (see
-		// asBlocker). Reevaluate the ports if either has changed.
+		// A host that has no DSR state blocks DSR for all ports. A host that has DSR state does not block new ports while it is away. So
+		// reevaluate the ports when a host returns, and when it gains or loses its DSR state.
 		hasReturned := !m.leftAt.IsZero()
 		hadChecksum := m.checksum != ""
 		hasChecksum := checksum != ""
@@ -296,8 +297,8 @@ func (manager *Manager) syncWith(ctx context.Context, name string) {
 		if err != nil {
 			break
 		}
-		// If the response has another Boot ID than the request, the other host has started over and sends all its pins. Keep All set for the
-		// remaining pages of such a transfer, and clear it after the last.
+		// A new Boot ID means that this is the first exchange with that process, which then sends all its pins. Keep asking for all pins until
+		// the final page. Later exchanges fetch only the pins that the host has created itself.
 		fullTransfer := request.All || request.Boot != response.Boot
 		morePages := response.Offer == nil
 		request = syncRequest{Boot: response.Boot, After: response.Last, All: fullTransfer && morePages}
@@ -357,22 +358,22 @@ func (manager *Manager) mergePins(lists []pinList) {
 // blocker describes why another host prevents DSR for a port.
 type blocker struct {
 	message string
-	// confirmed is set if the host is known not to offer the port. It is false if the host has merely not responded.
-	confirmed bool
-	// explicit is set if the host has also reported why it does not offer the port.
-	explicit bool
+	// knownNotToOffer is false if the host has merely not responded.
+	knownNotToOffer bool
+	// hasNamedObstacle is set if the host has also reported why it does not offer the port.
+	hasNamedObstacle bool
 }
 
-// blockerOf returns the most definite blocker of a port, or the zero value if all other hosts offer the port. It prefers an explicit
-// blocker, then a confirmed one, and last a host that has not responded.
+// blockerOf returns the most definite blocker of a port, or the zero value if all other hosts offer the port. Its first choice is a host
+// that has named its obstacle. Next comes a host that is known not to offer the port, and last a host that has not responded.
 func (manager *Manager) blockerOf(port forward.Key) (found blocker) {
 	id := fingerprint(port)
 	for _, name := range slices.Sorted(maps.Keys(manager.members)) {
 		b := manager.members[name].asBlocker(name, id)
-		if b.explicit {
+		if b.hasNamedObstacle {
 			return b
 		}
-		if b.message != "" && !found.confirmed {
+		if b.message != "" && !found.knownNotToOffer {
 			found = b
 		}
 	}
@@ -382,7 +383,7 @@ func (manager *Manager) blockerOf(port forward.Key) (found blocker) {
 // asBlocker says how the host blocks DSR for the port with this fingerprint. It returns the zero value if it does not.
 func (m *member) asBlocker(name string, port uint32) blocker {
 	if obstacle := m.obstacles[port]; obstacle != "" {
-		return blocker{message: obstacle, explicit: true, confirmed: true}
+		return blocker{message: obstacle, hasNamedObstacle: true, knownNotToOffer: true}
 	}
 	if m.offeredPorts[port] {
 		return blocker{}
@@ -398,6 +399,6 @@ func (m *member) asBlocker(name string, port uint32) blocker {
 	return blocker{
 		message: fmt.Sprintf("edge host %s does not offer it: upgrade that host, give it the same loadBalancer.directReturn, "+
 			"and see 'headgate services' there", name),
-		confirmed: true,
+		knownNotToOffer: true,
 	}
 }

@@ -86,7 +86,8 @@ type port struct {
 	dsrEnabled   bool             // DSR is turned on
 	choice       nodeChoice       // the nodes that are excluded because they fail their probes
 	drain        drainState       // the connections that remain after DSR was turned off
-	// adapted is the last result of Adapt, and installed is the version in the kernel. Each is nil if it has no DSR rules.
+	// adapted is the version of the service that Adapt has last returned, and installed is the version in the kernel. Each is nil if that
+	// version has no DSR rules.
 	adapted, installed         *forward.Service
 	adaptedPins, installedPins *Pins     // the pins that belong to those two versions
 	pendingScans               int       // scans that must run even if the port has no pins
@@ -145,9 +146,10 @@ func (manager *Manager) Adapt(
 ) map[forward.Key]*Pins {
 	manager.mu.Lock()
 	defer manager.mu.Unlock()
-	// Track each port that requests DSR, which it does by setting Direct. Also track each port that may still have DSR connections from
-	// earlier. There are two signs of that: the port has pins, or it has the flag Masquerade. The daemon sets that flag after DSR was turned
-	// off, until those connections have ended ("drained").
+	// Track a port in three cases:
+	//   - It requests DSR, by setting Direct.
+	//   - It has Masquerade. The daemon sets that after DSR was turned off, while it waits for the old DSR connections to end (to drain).
+	//   - It still has pins.
 	maps.DeleteFunc(manager.ports, func(key forward.Key, _ *port) bool { return services[key] == nil })
 	for key, s := range services {
 		needsTracking := s.Direct != nil || s.Masquerade || len(manager.pinStore.pinsByPort[key]) > 0
@@ -203,8 +205,8 @@ func (manager *Manager) adaptService(key forward.Key, p *port, s *forward.Servic
 	} else {
 		p.choice = nodeChoice{}
 	}
-	// If no node is usable, new connections fall back to NAT. With Masquerade, their source is this host's own address. Without it, the source
-	// would be the service address, and nodes may drop packets that come from that address.
+	// If no node is usable, new connections fall back to NAT. NAT normally uses the service address as the source of the packets, but the
+	// nodes may drop those, because they regard that address as their own. Masquerade makes NAT use this host's own address instead.
 	s.Masquerade = s.Masquerade || p.choice.fallsBackToNAT
 
 	if len(nodes) > 0 {
@@ -243,7 +245,7 @@ func (manager *Manager) shouldEnableDSR(key forward.Key, p *port) bool {
 	if p.dsrEnabled {
 		return true
 	}
-	anotherHostLacksDSR := manager.blockerOf(key).confirmed // confirmed is false if the other host has merely not responded
+	anotherHostLacksDSR := manager.blockerOf(key).knownNotToOffer // A host that has merely not responded does not count.
 	return !anotherHostLacksDSR
 }
 
@@ -299,7 +301,8 @@ func (manager *Manager) Run(ctx context.Context) error {
 			checking.Go(func() { manager.runCheck(ctx, job) })
 		}
 		manager.mu.Lock()
-		// needsAdapt is also set when hosts join or leave the group. Ignore it if this host has no DSR state, and had none in the last round.
+		// needsAdapt is also set whenever a host joins or leaves the group. That needs no update of the kernel if this host does not use DSR.
+		// lastMetadata is not empty if this host still had DSR state in the previous round.
 		hasOrHadState := len(manager.ports)+len(manager.pinStore.pinsByPort) > 0 || lastMetadata != ""
 		changed := manager.needsAdapt && hasOrHadState
 		currentMetadata := manager.stateChecksum() // a checksum of the DSR state, or "" if there is none

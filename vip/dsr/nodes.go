@@ -103,7 +103,8 @@ func (c *nodeChoice) choose(address netip.Addr, nodes []forward.Peer, results pr
 	for _, n := range nodes {
 		node := n.Address.Addr()
 		f, failing := results.faultOf(node, address)
-		fallbackFault := fault{Node: node, Address: c.cause.Address} // the kind of fault that caused the fallback, but for this node
+		// During a fallback, the node must pass the same kind of probe that the other nodes have failed.
+		fallbackFault := fault{Node: node, Address: c.cause.Address}
 		switch {
 		case failing:
 			if next.reason == "" {
@@ -127,8 +128,8 @@ func (c *nodeChoice) choose(address netip.Addr, nodes []forward.Peer, results pr
 		return chosen
 	}
 
-	// No node can be used. There are three cases. If every node fails, the fallback starts or is renewed. If a fallback is running, and there
-	// are untested nodes or no nodes, c stays unchanged. Otherwise c is cleared.
+	// No node can be used. If every node fails, start or renew the fallback. Otherwise there are untested nodes, or no nodes at all, and a
+	// running fallback (requirePass) simply continues.
 	everyNodeFails := len(nodes) > 0 && !hasUntested
 	if everyNodeFails {
 		next.fallsBackToNAT = true

@@ -16,8 +16,8 @@ import (
 // first host creates a "pin" from the hash to node A, which all hosts apply.
 
 const (
-	// ClientBit is the highest bit of Flow.Hash. It marks an entry for session affinity, which stands for a client IP instead of a flow.
-	// To make room for it, the kernel's 32-bit hash is shifted right by one bit before it is stored.
+	// ClientBit is the highest bit of Flow.Hash. If it is set, the entry is for session affinity, and stands for a client IP instead of a
+	// flow. The other 31 bits are the kernel's 32-bit hash, without its lowest bit.
 	ClientBit = 1 << 31
 	// MaxFlows is how many flows the kernel records for one port, and how many of them can be pinned.
 	MaxFlows = 1 << 18
@@ -119,7 +119,8 @@ func (ps *pinStore) pinFlows(s *forward.Service, flows []Flow, now time.Time) (c
 		if pinIsFresh {
 			continue
 		}
-		// An existing pin overrides the hash on every host. So it is renewed, or moved to the flow's node, whatever needsPin says.
+		// A flow that already has a pin must keep a correct one, even if its hash selects the right node again. The reason is that all hosts
+		// follow the pin instead of the hash.
 		if pinned || needsPin(s, slots, f) {
 			pinChanged := ps.put(s.Key, f.Hash, pin{node: f.Node, until: now.Add(lifetime), createdLocally: true})
 			changed = changed || pinChanged
@@ -131,8 +132,9 @@ func (ps *pinStore) pinFlows(s *forward.Service, flows []Flow, now time.Time) (c
 // needsPin reports whether a flow needs a pin: it must stay on its node, but a host that has not seen the flow would choose another node.
 func needsPin(s *forward.Service, slots []netip.AddrPort, f Flow) bool {
 	isAffinityEntry := f.Hash&ClientBit != 0
-	if !s.Direct.Has(f.Node) { // s.Direct lists the nodes that get new flows.
-		// The flow's node is not among them. A TCP connection would break if it moved, but a UDP flow or a client can go to another node.
+	if !s.Direct.Has(f.Node) {
+		// The flow's node gets no new flows any more, so no hash selects it. A TCP connection would break if it moved, but a UDP flow or a
+		// client's affinity can go to another node.
 		return s.Transport == model.TCP && !isAffinityEntry
 	}
 	if s.AffinityTimeout > 0 && !isAffinityEntry {

@@ -34,7 +34,7 @@ func (p *port) arpTarget() (arpTarget, bool) {
 	if p.requestedDSR == nil {
 		return arpTarget{}, false
 	}
-	// No probe is needed if another obstacle already rules out DSR, or if the port's address is on no interface.
+	// No probe is needed if DSR is already ruled out (Obstacle), or if no interface of this host has the port's address.
 	needed := p.Obstacle == "" && p.Interface != "" && p.requestedDSR.ClusterIP.Is4()
 	return arpTarget{p.Interface, p.requestedDSR.ClusterIP}, needed
 }
@@ -113,8 +113,7 @@ func (manager *Manager) Verdicts() map[forward.Key]forward.Verdict {
 	all := map[forward.Key]forward.Verdict{}
 	for key, p := range manager.ports {
 		verdict := manager.localVerdict(p)
-		// If this host is ready, the other hosts decide. blockerOf explains why one of them cannot serve the port, and its message is empty if
-		// they all can. blockedSince measures the grace period.
+		// The port is ready only if this host and all other hosts can serve it. blockedBy.message is empty if all other hosts can.
 		blockedBy := manager.blockerOf(key)
 		if blockedBy.message == "" || !verdict.Ready {
 			p.blockedSince = time.Time{}
@@ -123,8 +122,8 @@ func (manager *Manager) Verdicts() map[forward.Key]forward.Verdict {
 			if p.blockedSince.IsZero() {
 				p.blockedSince = time.Now()
 			}
-			// An explicit blocker is an obstacle that the other host has reported itself, so it needs no grace period.
-			if blockedBy.explicit || time.Since(p.blockedSince) > offerGracePeriod {
+			// If the other host has named its obstacle, report that at once. Otherwise give the host the grace period to catch up.
+			if blockedBy.hasNamedObstacle || time.Since(p.blockedSince) > offerGracePeriod {
 				verdict.Obstacle = blockedBy.message
 			}
 		}

@@ -19,38 +19,39 @@ import (
 //	-    gzip off;
 //	+    gzip on;
 func diff(base, text string) string {
-	from, to := fold(base), fold(text) // the lines of each file, with repeated upstream blocks shortened
-	blocks := enclosingBlocks(from)
+	baseLines, newLines := fold(base), fold(text) // the lines of each file, with repeated upstream blocks shortened
+	blocks := enclosingBlocks(baseLines)
 	var out strings.Builder
-	next := 0                         // the index in from at which applyDiff will stand when it reads the next line of the diff
+	position := 0                     // the index of the first line of base that applyDiff has not consumed yet
 	const ignoreFrequentLines = false // difflib's "autojunk" heuristic
-	matcher := difflib.NewMatcherWithJunk(withBlockContext(from), withBlockContext(to), ignoreFrequentLines, nil)
-	// Each operation turns the lines from[op.I1:op.I2] into the lines to[op.J1:op.J2].
+	matcher := difflib.NewMatcherWithJunk(withBlockContext(baseLines), withBlockContext(newLines), ignoreFrequentLines, nil)
+	// Each operation turns baseLines[op.I1:op.I2] into newLines[op.J1:op.J2].
 	for _, op := range matcher.GetOpCodes() {
 		if op.Tag == 'e' { // an unchanged range
 			continue
 		}
 		out.WriteString("@@\n")
-		if before := op.I1 - 1; before >= 0 {
-			anchors := append(slices.Clone(blocks[before]), before) // line indexes, from the outermost block to the line before the change
+		if lineBeforeChange := op.I1 - 1; lineBeforeChange >= 0 {
+			// The anchors are indexes of lines: first those that open the enclosing blocks, and then the line before the change.
+			anchors := append(slices.Clone(blocks[lineBeforeChange]), lineBeforeChange)
 			for _, anchor := range anchors {
-				// For each anchor line, applyDiff skips to the next line of base with that text. So write the anchor once for every line with the same
-				// text on the way. To reach the second "server {", for example, the anchor must appear twice. An anchor that an earlier hunk has
-				// already passed is not written.
-				for ; next <= anchor; next++ {
-					if from[next] == from[anchor] {
-						out.WriteString(" " + from[anchor])
+				// When applyDiff reads an anchor, it skips to the next line of base with the same text. To reach the second "server {", for example,
+				// the diff must have that anchor twice. So write the anchor once for each equal line on the way. If an earlier hunk has already passed
+				// the anchor, this loop writes nothing.
+				for ; position <= anchor; position++ {
+					if baseLines[position] == baseLines[anchor] {
+						out.WriteString(" " + baseLines[anchor])
 					}
 				}
 			}
 		}
-		for _, line := range from[op.I1:op.I2] {
+		for _, line := range baseLines[op.I1:op.I2] {
 			out.WriteString("-" + line)
 		}
-		for _, line := range to[op.J1:op.J2] {
+		for _, line := range newLines[op.J1:op.J2] {
 			out.WriteString("+" + line)
 		}
-		next = op.I2
+		position = op.I2
 	}
 	return out.String()
 }

@@ -163,19 +163,19 @@ func (g *Gateway) Status(tb testing.TB) admin.Status {
 	return g.Await(tb, "the daemon answers", func(admin.Status) bool { return true })
 }
 
-// Await polls the daemon's status until the function holds returns true, and returns that status. The parameter what describes the
-// condition for the failure message, such as "the daemon answers".
-func (g *Gateway) Await(tb testing.TB, what string, holds func(admin.Status) bool) admin.Status {
+// Await polls the daemon's status until isReached returns true, and returns that status. description names the awaited condition in the
+// failure message, such as "the daemon answers".
+func (g *Gateway) Await(tb testing.TB, description string, isReached func(admin.Status) bool) admin.Status {
 	tb.Helper()
-	return g.await(tb, what, admin.FetchStatus, holds)
+	return g.await(tb, description, admin.FetchStatus, isReached)
 }
 
 // Settle waits until every nginx worker serves all changes that were written before, like `headgate status --wait`. Unlike that command,
 // it accepts a degraded status, which many tests cause on purpose. It also does not wait for a VIP process that is not running.
 func (g *Gateway) Settle(tb testing.TB) admin.Status {
 	tb.Helper()
-	// That command calls admin.Await, whose request makes the daemon apply its pending changes before it responds, for up to 2 s. Use the same
-	// request here. But with noWait, admin.Await returns after one request even if the status is degraded, and g.await does the polling.
+	// admin.Await sends the request of `headgate status --wait`, for which the daemon first spends up to 2 s on applying its pending changes.
+	// Normally admin.Await would keep asking while the status is degraded. With noWait it asks only once, so that g.await can do the polling.
 	fetchOnce := func(ctx context.Context, runtimeDir string) (admin.Status, error) {
 		const noClientVersion, noWait = "", 0
 		return admin.Await(ctx, runtimeDir, noClientVersion, noWait)
@@ -193,19 +193,19 @@ func (g *Gateway) Settle(tb testing.TB) admin.Status {
 }
 
 func (g *Gateway) await(
-	tb testing.TB, what string, fetchStatus func(context.Context, string) (admin.Status, error), holds func(admin.Status) bool,
+	tb testing.TB, description string, fetchStatus func(context.Context, string) (admin.Status, error), isReached func(admin.Status) bool,
 ) (s admin.Status) {
 	tb.Helper()
 	err := Poll(WaitTimeout, func() (err error) {
 		// tb.Context() is cancelled before cleanup functions run, which may still want to wait.
 		s, err = fetchStatus(context.WithoutCancel(tb.Context()), g.RuntimeDir)
-		if err == nil && !holds(s) {
+		if err == nil && !isReached(s) {
 			return fmt.Errorf("faults %q", s.Degraded())
 		}
 		return err
 	})
 	if err != nil {
-		tb.Fatalf("not within %s: %s: %v\n%s", WaitTimeout, what, err, tail(g.Output("status")))
+		tb.Fatalf("not within %s: %s: %v\n%s", WaitTimeout, description, err, tail(g.Output("status")))
 	}
 	return s
 }
