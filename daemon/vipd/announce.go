@@ -28,9 +28,12 @@ type routers struct {
 	plan           atomic.Pointer[bgpconfig.Plan]      // the BGP settings in effect
 	kernelOnly     atomic.Pointer[map[netip.Addr]bool] // addresses that work without nginx; never nil
 	changed        chan struct{}                       // signals that the results of Path may have changed; capacity 1
-	startingUp     *atomic.Bool                        // true during startup, while nothing may be announced yet; openRehash provides it
-	rejoined       func(since time.Time) bool          // reports whether an isolated host may announce again; openRehash provides it
-	isolated       atomic.Bool                         // set from the loss of all BGP sessions until the host has rejoined its group
+
+	// A host that announces an address also gets packets of other hosts' connections, and must be able to pass them on. So it announces only
+	// while it is connected to its group. openRehash sets startingUp and rejoined.
+	startingUp *atomic.Bool               // true until the starting host has joined its group
+	rejoined   func(since time.Time) bool // reports whether an isolated host has found its group again
+	isolated   atomic.Bool                // set from the loss of all BGP sessions until rejoined returns true
 
 	mu     sync.Mutex   // guards wanted, and serializes the calls of bgp.Announce
 	wanted []netip.Addr // the addresses that the speaker has asked to announce
@@ -109,8 +112,9 @@ func (r *routers) Announce(addresses []netip.Addr) {
 
 // announceLocked passes the wanted addresses to the BGP sessions. The caller must hold r.mu.
 //
-// While the host is isolated (see run), it holds back the addresses that other hosts may have served in the meantime. The exception is an
-// address that is announced by both ARP and BGP. This host owns it by ARP, so no other host has connections to it.
+// An isolated host has lost all its BGP sessions, and has not found its group again. Other hosts may have accepted connections in the
+// meantime, so it holds its addresses back. The exception is an address that is announced by both ARP and BGP. This host owns it by ARP, so
+// no other host has connections to it.
 func (r *routers) announceLocked() {
 	addresses := r.wanted
 	if r.isolated.Load() {
@@ -144,11 +148,11 @@ func (r *routers) Path(a netip.Addr) speaker.Path {
 	loopbackErrors := *r.loopback.failures.Load()
 	return speaker.Path{
 		WithARP:    withARP,
-		Impeded:    bfdFailed || onlyARPWorks, // If this is set, other hosts are preferred.
+		Impeded:    bfdFailed || onlyARPWorks, // routers may be unable to reach this host, so other hosts are preferred
 		Refusal:    loopbackErrors[a],         // why the address is not on the loopback interface; "" if it is
 		Excluded:   hosts != nil && !slices.Contains(hosts, r.host),
 		Connected:  reach != bgp.Unreachable && !r.startingUp.Load() && !r.isolated.Load(),
-		KernelOnly: (*r.kernelOnly.Load())[a],
+		KernelOnly: (*r.kernelOnly.Load())[a], // the address works even if nginx fails
 	}
 }
 
@@ -161,9 +165,10 @@ func (r *routers) setServices(state *serviceState) {
 		if !state.modes[address].BGP() || slices.Contains(state.network.VIPs, address) {
 			continue // The address is announced by ARP, or is one of the configured VIPs.
 		}
-		// Each service is one port of its address. The address is kernel-only if none of its ports is Local, which means served by a process.
-		otherPortsAreKernelOnly, hasOtherPorts := kernelOnly[address]
-		needsLocalProcess := s.Local || (hasOtherPorts && !otherPortsAreKernelOnly)
+		// Each service is one port of its address. A Local service is served by a process. One such port is enough to make the address need that
+		// process, so combine this port with the result of the ports seen so far.
+		kernelOnlySoFar, hasOtherPorts := kernelOnly[address]
+		needsLocalProcess := s.Local || (hasOtherPorts && !kernelOnlySoFar)
 		kernelOnly[address] = !needsLocalProcess
 	}
 	previous := *r.kernelOnly.Swap(&kernelOnly)
@@ -222,7 +227,8 @@ func (p *Process) putBGPAddressesOnLoopback(groups []speaker.VIP) {
 	}
 	slices.SortFunc(addresses, netip.Addr.Compare)
 	addresses = slices.Compact(addresses)
-	// An address that has just switched from ARP to BGP may still be on the loopback interface for connection draining. End that first.
+	// An address that has just switched from ARP to BGP may already be on the loopback interface. The drainer keeps it there after a move, for
+	// the open connections. Make the drainer give it up first.
 	if err := p.drainer.stopDraining(p.drainer.filterDraining(addresses)); err != nil {
 		p.log.Warn("connection draining does not end for addresses that BGP announces now", "err", err)
 	}

@@ -22,12 +22,11 @@ import (
 	"headgate/vip/speaker"
 )
 
-// drainer keeps TCP connections alive when a virtual IP (VIP) is moved to another host on purpose. It uses vip/drain. Two things are set up
-// before the address moves: the old owner keeps the address on its loopback interface, and the new owner forwards the packets for which it
-// has no socket to the old owner. The drainer also helps if the old owner's VIP process has crashed while its nginx still runs. That nginx
-// then gets a short time (crashGrace) to finish its requests.
+// drainer keeps TCP connections alive when a virtual IP (VIP) is moved to another host on purpose. Suppose that a VIP moves from host A to
+// host B. A keeps the address on its loopback interface, so that its open connections stay valid. Their packets now arrive at B, which has
+// no socket for them, and forwards them to A. The package vip/drain sets both things up in the kernel.
 //
-// After moves from A to B to C, all three hosts may have connections. They normally form a ring, in which each host forwards a packet to
+// If the VIP then moves on to C, all three hosts may have connections. They normally form a ring, in which each host forwards a packet to
 // the next, until the packet finds its socket. A ring is not possible if a member runs a release that is too old for it, or if there are
 // more than drain.MaxHosts hosts. Each owner then forwards only to the previous owner, which makes a chain: C forwards to B, and B to A.
 //
@@ -49,7 +48,9 @@ type drainer struct {
 	// These maps are keyed by VIP name. Only the speaker's goroutine uses them.
 	ringMembers map[string][]speaker.Holder // the other hosts of the ring; nil if there is no ring
 	nextHops    map[string]nextHop
-	takeoverIDs map[string]uint32 // a random ID for the latest handover to this host, which tells new connections from old ones
+	// takeoverIDs has a random ID for the latest handover to this host. The kernel records it with each new connection, and so knows which
+	// connections began after the move, and are certainly this host's own.
+	takeoverIDs map[string]uint32
 
 	mu    sync.Mutex      // guards owned
 	owned map[string]bool // whether this host owns each VIP
@@ -80,8 +81,8 @@ type forwardUpdate struct {
 // maxQueued is the capacity of the update queue. If it is full, the speaker's goroutine applies the update itself.
 const maxQueued = 16
 
-// crashGrace is how long packets are forwarded to a host whose VIP process has crashed. That host keeps the address for the same time. The
-// time is short, because nginx may have died there too.
+// crashGrace is how long packets are forwarded to a host whose VIP process has crashed, so that its nginx can finish its requests. That
+// host keeps the address for the same time. The time is short, because nginx may have died there too.
 const crashGrace = 2 * time.Second
 
 // errNoAddress means that there is no address at which to reach the old owner.
@@ -255,7 +256,7 @@ func (d *drainer) setRingMembers(vip string, otherHosts []speaker.Holder) {
 	}
 }
 
-// hasRing reports whether the hosts of a VIP form a ring. A ring has at most drain.MaxHosts hosts, including this one.
+// hasRing reports whether the hosts of a VIP form a ring. ringMembers does not include this host, so it must stay below drain.MaxHosts.
 func (d *drainer) hasRing(vip string) bool {
 	return d.ringMembers[vip] != nil && len(d.ringMembers[vip]) < drain.MaxHosts
 }
@@ -264,11 +265,11 @@ func (d *drainer) hasRing(vip string) bool {
 func (d *drainer) ownsOrDrains(vip string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	all := d.addresses(vip)
-	if len(all) == 0 {
+	addresses := d.addresses(vip)
+	if len(addresses) == 0 {
 		return false
 	}
-	return d.owned[vip] || d.kernel.KeptUntil(all[0]).After(time.Now()) // The addresses of a VIP move together, so one stands for all.
+	return d.owned[vip] || d.kernel.KeptUntil(addresses[0]).After(time.Now()) // The addresses of a VIP move together, so one stands for all.
 }
 
 func (d *drainer) owns(vip string) bool {
@@ -299,9 +300,10 @@ func (d *drainer) forwardToNextInRing(vip string, apply func(forwardUpdate)) {
 // canSendCopies reports whether copies of packets may be sent around the ring.
 //
 // A host with a socket in TIME_WAIT cannot tell whether a packet belongs to that socket, or to a newer connection on another host. So it
-// processes the packet, and also forwards a marked copy. A former owner recognizes the mark only once it has completed its handover. Until
-// then, it treats the copy as a client's packet for an unknown connection, and responds with a reset. So copies are safe only while at most
-// one host considers itself the owner.
+// processes the packet, and also forwards a copy, which it marks as such.
+//
+// During a handover, two hosts consider themselves the owner. The old owner does not recognize the mark yet, and would respond to a copy
+// with a reset. So copies are safe only while there is at most one owner.
 func (d *drainer) canSendCopies(vip string) bool {
 	owners := 0
 	for _, h := range d.ringMembers[vip] {
@@ -439,9 +441,9 @@ func (d *drainer) status() []vipclient.Flow {
 		return list
 	}
 	owned := make(map[netip.Addr]bool, len(d.current.Load().allAddresses))
-	for vip, all := range d.current.Load().addressesByVIP {
+	for vip, addresses := range d.current.Load().addressesByVIP {
 		owns := d.owns(vip)
-		for _, a := range all {
+		for _, a := range addresses {
 			owned[a] = owns
 		}
 	}
@@ -467,8 +469,8 @@ func (d *drainer) drainDeadlines() map[string]time.Time {
 	if d.kernel == nil {
 		return deadlines
 	}
-	for vip, all := range d.current.Load().addressesByVIP {
-		for _, a := range all {
+	for vip, addresses := range d.current.Load().addressesByVIP {
+		for _, a := range addresses {
 			if t := d.kernel.KeptUntil(a); t.After(deadlines[vip]) {
 				deadlines[vip] = t
 			}

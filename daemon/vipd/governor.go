@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// cpuBurst is the amount of CPU time after which the governor checks the process. The kernel tests whether that amount is reached only
-	// once per scheduler tick.
+	// cpuBurst is the CPU time that the process may use before the governor wakes up to check it. The governor may wake later, because the
+	// kernel looks at CPU timers only once per scheduler tick.
 	cpuBurst = 2 * time.Millisecond
 	// demotionTime is how long a busy process runs at normal priority. It also bounds the delay that this causes for heartbeats.
 	demotionTime = 8 * time.Millisecond
@@ -104,15 +104,16 @@ func awaitBurst() bool {
 	return 2*cpuTime > elapsed
 }
 
-// demote runs the process's real-time threads at normal priority for demotionTime, and then restores them. realtime holds their scheduling
-// attributes, by which demote also finds them. The governor's own thread has a higher priority, so it does not match and is not demoted.
+// demote runs the process's real-time threads at normal priority for demotionTime, and then restores them. It selects the threads that have
+// the scheduling attributes realtime. The governor's own thread has a higher priority, so it is not among them.
 func demote(realtime *unix.SchedAttr) {
 	schedulingMu.Lock()
 	defer schedulingMu.Unlock()
 	pause := unix.NsecToTimespec(int64(demotionTime))
 	demoted := &unix.SchedAttr{Size: unix.SizeofSchedAttr, Policy: unix.SCHED_BATCH} // a policy without real-time priority
 	demoteFor(threadsWithScheduling(realtime), demoted, realtime, &pause)
-	// Threads that were started meanwhile have inherited the demotion. Restore them in several rounds, because they may start others.
+	// Threads that were started meanwhile have inherited the demotion, so restore them too. They may start further threads, so repeat that up
+	// to maxRounds (10) times.
 	for range maxRounds {
 		late := threadsWithScheduling(&unix.SchedAttr{Policy: unix.SCHED_BATCH})
 		if len(late) == 0 {
@@ -122,8 +123,9 @@ func demote(realtime *unix.SchedAttr) {
 	}
 }
 
-// demoteFor lowers the threads' priority, sleeps, and restores it. Go's scheduler cannot interrupt it, because it only makes raw
-// system calls and has no stack check.
+// demoteFor lowers the threads' priority, sleeps, and restores it. Go's scheduler must not interrupt it, because the governor would then
+// depend on the demoted threads to run again. So it makes only raw system calls, and go:nosplit removes the stack check, at which a
+// goroutine can be preempted.
 //
 //go:nosplit
 //go:norace

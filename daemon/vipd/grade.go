@@ -24,12 +24,8 @@ const (
 
 // grader long-polls the daemon for this host's health level ("grade"). It passes the grade to the speaker, the state machine that
 // moves virtual IPs to the healthiest host.
-//
-// The daemon responds with a GradeReport. Its field Assessment is the grade, together with the facts that lower it. Assessment.With(fact,
-// detail) returns a copy that has one more fact, such as grade.NoDaemon. The report's field Serves summarizes the routes in nginx, so that
-// hosts can compare them.
 type grader struct {
-	// await returns the daemon's report as soon as it differs from the argument known, or else after a timeout.
+	// await returns the daemon's report as soon as it differs from the report that the caller already has (known), or else after a timeout.
 	await func(ctx context.Context, known admin.GradeReport) (admin.GradeReport, error)
 	// set passes a report to the speaker.
 	set func(ctx context.Context, r admin.GradeReport)
@@ -39,7 +35,8 @@ type grader struct {
 	networkFault string            // why most Kubernetes nodes are unreachable, or ""
 }
 
-// initialGrade returns the grade that applies until the daemon has responded.
+// initialGrade returns the grade that applies until the daemon has responded. An Assessment holds a grade and the faults that cause it.
+// With returns a copy that has one more fault, and takes an optional text with details.
 func initialGrade() grade.Assessment { return grade.Healthy().With(grade.NoDaemon, "") }
 
 func (p *Process) newGrader() *grader {
@@ -49,15 +46,15 @@ func (p *Process) newGrader() *grader {
 			return admin.AwaitGrade(ctx, p.config.RuntimeDir, known)
 		},
 		set: func(ctx context.Context, r admin.GradeReport) {
-			// SetFitness fails only while the process stops.
+			// r.Preparing means that the host is not ready for more VIPs yet. r.Serves summarizes the routes in nginx, so that hosts can compare
+			// whose are newer. SetFitness fails only while the process stops.
 			_ = p.speaker.SetFitness(ctx, speaker.Fitness{Assessment: r.Assessment, Preparing: r.Preparing, LoadedConfig: r.Serves})
 		},
 	}
 }
 
-// setNetwork records why most Kubernetes nodes are unreachable, or clears that fault with "". The fault is not part of the daemon's
-// reports: the daemon sends it together with the IP routes to pods. It is the only health information that a daemon of an older release
-// sends.
+// setNetwork records why most Kubernetes nodes are unreachable, or clears that fault with "". The daemon sends this fault separately from
+// its reports, together with the IP routes to pods. A daemon of an older release sends only this fault, and no reports.
 func (g *grader) setNetwork(ctx context.Context, why string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -115,7 +112,7 @@ func (g *grader) run(ctx context.Context) error {
 			pause = slowRetry
 			if history.last.Assessment.Grade != "" {
 				lost := admin.GradeReport{Assessment: history.last.Assessment.With(grade.DaemonLost, ""), Serves: history.last.Serves}
-				lost.Serves.Flags &^= servedstate.Changing // Without the daemon, nginx's routes no longer change.
+				lost.Serves.Flags &^= servedstate.Changing // Clear the flag for routes that keep changing, because only the daemon changes them.
 				g.setReport(ctx, lost)
 			}
 		}
@@ -146,10 +143,10 @@ func (h *daemonHistory) recordResponse(now time.Time, r admin.GradeReport) admin
 	h.last = r
 	h.absentSince = time.Time{}
 	switch {
-	case !r.Assessment.Has(grade.Starting): // The daemon has completed a sync.
+	case !r.Assessment.Has(grade.Starting): // The daemon has completed its first sync, so its report is reliable.
 		h.synced = r
 		h.syncedAt = now
-	// The daemon is still starting, it can read the cluster, and the report from before the restart is recent.
+	// The daemon is still starting. Use the report from before the restart, if that is recent and the daemon can read the cluster.
 	case !r.Assessment.Has(grade.SourceUnreadable) && !h.syncedAt.IsZero() && now.Sub(h.syncedAt) < restartGrace:
 		kept := h.synced
 		kept.Serves.Flags &^= servedstate.Changing // nginx's routes do not change until the first sync.

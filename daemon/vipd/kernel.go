@@ -29,8 +29,9 @@ type kernel struct {
 	log                *slog.Logger
 	markerExists       bool
 
-	// An IPv4 VIP can depend on the host having an address of its own on the same interface; see prepareInterfaces and unreachableReason.
-	// These fields track that, by the name of the interface.
+	// The remaining fields deal with two needs of IPv4 VIPs. An interface loses its routes together with its last IPv4 address, so it must
+	// have an address besides the VIPs. And a /32 VIP brings no route to its subnet, so it is unreachable unless the host has another such
+	// route or address. The maps are keyed by interface name.
 	hasIPv4VIPs        map[string]bool             // the interfaces that have IPv4 VIPs
 	slash32VIPs        map[string]netip.Addr       // for each interface with /32 VIPs, one of these VIPs
 	unreachableReasons map[string]string           // the most recently logged reason why the interface's VIPs are unreachable
@@ -146,7 +147,8 @@ func (k *kernel) unreachableReason(name string, vip netip.Addr) string {
 		why += fmt.Sprintf(": give it an address of that network, or write the VIP with the length of its prefix, such as %s/24", vip)
 		k.recheckTimer.Reset(unreachableRecheckInterval)
 	}
-	// Tolerate a brief loss of the address, as during a reconfiguration of the interface, so that it causes no failover.
+	// Tolerate the fault for unreachableGrace (2 s), so that a reconfiguration of the interface causes no failover. next works out whether
+	// that grace period is running.
 	isUnreachable := why != ""
 	state := k.unreachableStates[name].next(isUnreachable, time.Now())
 	k.unreachableStates[name] = state

@@ -96,7 +96,7 @@ type placement struct {
 	network       *nat.Network                // the input for the kernel's NAT rules
 	bgpPlan       bgpconfig.Plan              // the BGP settings
 	groups        []speaker.VIP               // the failover groups of the service addresses
-	electedGroups int                         // how many groups elect their own owner, instead of following a configured VIP
+	electedGroups int                         // how many groups elect their own owner; the others always move together with a configured VIP
 	offLink       []netip.Addr                // addresses outside the host's subnets, and not known to be routed to it
 	vipOf         map[netip.Addr]string       // the name of the VIP or group of each shared address
 	interfaces    map[netip.Addr]string       // the network interface of each shared address
@@ -136,8 +136,8 @@ func newPlacement(c config.Config, plan bgpconfig.Plan, host hostNetwork, addres
 		}
 	}
 	if plane := c.VIP.ControlPlane; plane.Enabled() {
-		// Pooled normally lists service addresses, and the kernel's rules close all ports on them that belong to no service. The VIP of the
-		// Kubernetes API needs the same treatment. Otherwise a Gateway that listens on 0.0.0.0 would be reachable on that VIP.
+		// On each address in Pooled, the kernel's rules close all ports that belong to no service. Pooled normally has only service addresses,
+		// but the VIP of the Kubernetes API needs the same treatment. Otherwise a Gateway that listens on 0.0.0.0 would be reachable on that VIP.
 		p.controlPlane = plane.VIP()
 		p.network.Pooled = append(p.network.Pooled, p.controlPlane)
 	}
@@ -156,11 +156,12 @@ func (p *placement) addConfiguredVIPs(c config.Config, host hostNetwork) (vipSub
 			p.vipOf[a.IP] = v.Name
 			p.modes[a.IP] = v.Mode
 			p.interfaces[a.IP] = a.Interface
-			if v.Mode.BGP() {
+			if v.Mode.BGP() { // Its packets come from the routers, so prefer the interface towards them.
 				p.interfaces[a.IP] = cmp.Or(host.uplink(p.bgpPlan), a.Interface)
 			} else if a.Bits < a.IP.BitLen() {
 				vipSubnets = append(vipSubnets, reach.Network{Prefix: netip.PrefixFrom(a.IP, a.Bits).Masked(), Interface: a.Interface})
-				host.Networks = slices.Concat(ownSubnets, vipSubnets) // A BGP peer may be in this subnet, which matters for a later VIP's uplink.
+				// A BGP peer may be in this subnet, so let uplink see the subnet for later VIPs. host is a copy, so the caller's value stays unchanged.
+				host.Networks = slices.Concat(ownSubnets, vipSubnets)
 			}
 		}
 	}
@@ -190,8 +191,8 @@ func (p *placement) addServiceAddress(
 		iface = p.interfaces[vip]
 		address.Routed = true
 	}
-	// An ARP address normally gets the interface of the subnet that contains it. An address that is announced by both ARP and BGP may well lie
-	// outside all of the host's subnets, so give it a fallback interface.
+	// interfaceOf below normally chooses the interface whose subnet contains the address. An address that is announced by both ARP and BGP
+	// often lies outside all of the host's subnets, so it needs another default.
 	alsoByBGP := p.bgpPlan.UsesARPAndBGP(a)
 	if alsoByBGP && host.subnetIndexOf(a) < 0 {
 		iface = cmp.Or(iface, c.VIP.Interface, host.uplink(p.bgpPlan))
@@ -217,7 +218,7 @@ func (p *placement) addServiceAddress(
 // the interface of the address's subnet, and the third is vip.interface.
 func (h hostNetwork) interfaceOf(c config.Config, a netip.Addr, iface string) (string, error) {
 	if at := h.subnetIndexOf(a); at >= 0 {
-		// Validate the address with its subnet's prefix length, as for a configured VIP such as 192.0.2.10/24.
+		// Reject the first and the last address of the subnet, such as 192.0.2.0 and 192.0.2.255 in a /24. ParseVIP checks that.
 		withPrefixLength := netip.PrefixFrom(a, h.Networks[at].Prefix.Bits())
 		if _, err := config.ParseVIP(withPrefixLength.String()); err != nil {
 			return "", err
@@ -238,7 +239,8 @@ func (h hostNetwork) interfaceOf(c config.Config, a netip.Addr, iface string) (s
 	return iface, nil
 }
 
-// prepareElection gives a new failover group the settings for electing its owner. It fails if there is no room for the group.
+// prepareElection gives a new failover group the settings for electing its owner. configured lists the VIPs of the configuration. The
+// function fails if one of those has the group's name, or if there are too many VIPs and groups.
 func (p *placement) prepareElection(c config.VIP, configured []config.VIPGroup, group *speaker.VIP) error {
 	if slices.ContainsFunc(configured, func(g config.VIPGroup) bool { return g.Name == group.Name }) {
 		return fmt.Errorf("a configured VIP has the name of its group, %s: rename that one", group.Name)
@@ -276,9 +278,9 @@ func (p *placement) addToGroup(c config.VIP, configured []config.VIPGroup, group
 	return nil
 }
 
-// replyPaths says when the kernel may use a shared address as the NAT source of a forwarded connection. The pod replies to that source, so
-// it must be able to reach the shared address. A result such as {eth0, 192.0.2.0/24} means that the pods behind eth0 can reach the shared
-// addresses in 192.0.2.0/24. snatMode is the setting vip.snat.
+// replyPaths says for which pods the kernel may use a shared address as the NAT source of a forwarded connection. The pod replies to that
+// source, so it must be able to reach the shared address. For example, the entry {eth0, 192.0.2.0/24} means that the pods behind eth0 can
+// reach the shared addresses in 192.0.2.0/24. snatMode is the setting vip.snat.
 func (h hostNetwork) replyPaths(snatMode string) (list []nat.ReplyPath) {
 	switch snatMode {
 	case config.SNATVIP: // The shared address is the NAT source everywhere.

@@ -26,8 +26,8 @@ type portTarget struct {
 	service *forward.Service // nil if the kernel has no rule for the port
 }
 
-// inboundOnly reports whether the doctor tests the port only on its own host. It has other hosts connect to such a port of this host
-// (inbound), but does not connect to the same port of other hosts (outbound).
+// inboundOnly reports whether the doctor tests this port only on the host where it runs. For example, the doctor on edge1 asks edge2 to
+// connect to edge1's webhook port, but edge1 does not connect to edge2's webhook port.
 func (t portTarget) inboundOnly() bool {
 	return t.Use == vipclient.OwnListener || t.Use == vipclient.Webhook || t.Use == vipclient.RemoteMetrics
 }
@@ -65,7 +65,8 @@ func (p *Process) portCheckTargets(ctx context.Context) map[netip.AddrPort]portT
 			if service != nil && !service.Local {
 				t.Use = vipclient.InKernel
 			}
-			// Replace an earlier target on this port, unless that is a service on a specific address, which takes precedence over a wildcard.
+			// A service on 192.0.2.10:80 takes precedence over one on 0.0.0.0:80. So keep an earlier target whose service has a specific address,
+			// and replace any other.
 			existing := targets[t.Address].service
 			if existing == nil || existing.Address.Addr().IsUnspecified() {
 				targets[t.Address] = t
@@ -83,7 +84,7 @@ func (p *Process) portCheckTargets(ctx context.Context) map[netip.AddrPort]portT
 			addVIPPort(key.Address, s)
 		}
 	}
-	// Add the daemon's own ports, which may listen on a VIP.
+	// Add the daemon's own ports. They may listen on any VIP except that of the Kubernetes API.
 	ownerByAddress := map[netip.Addr]string{}
 	for _, a := range state.vipsOfWildcardListeners() {
 		ownerByAddress[a] = ownerByVIPName[state.vipOf[a]]
@@ -158,21 +159,22 @@ func (p *Process) hostAddresses(group vipclient.Status) map[string][]netip.Addr 
 }
 
 // daemonTargets returns the targets for the daemon's ports: the admission webhook and metrics.remote. self is this host's name, and hosts
-// is the result of hostAddresses. vipOwners maps every VIP to the name of its owner, or to "" if it has none.
+// has the addresses of each host, beginning with its gossip address. vipOwners maps each VIP to the name of its owner, or to "" if it has
+// none.
 func daemonTargets(c config.Config, self string, hosts map[string][]netip.Addr, vipOwners map[netip.Addr]string) []vipclient.Target {
 	var list []vipclient.Target
 	for _, listener := range vipclient.DaemonListeners(c) {
 		add := func(host string, a netip.Addr) {
 			list = append(list, vipclient.Target{Address: netip.AddrPortFrom(a, listener.Address.Port()), Use: listener.Use, Host: host})
 		}
-		// First add the targets for this host's own listener. If it listens on a VIP, one target is that VIP, at whichever host owns it.
+		// First add the targets for this host's own listener. If it listens on a VIP, test that VIP, at whichever host owns it now.
 		listen := listener.Address.Addr()
 		owner, onVIP := vipOwners[listen]
 		if owner != "" {
 			add(owner, listen)
 		}
 		if onVIP || listen.IsUnspecified() {
-			// Testing the host's fixed address shows whether the port will be open once the VIP fails over to this host.
+			// Also test this host's fixed address, which shows whether the port will be open once a VIP fails over to this host.
 			gossipIP := hosts[self][0]
 			add(self, gossipIP)
 		} else {

@@ -129,9 +129,9 @@ func (p *Process) open(ctx context.Context) error {
 		return fmt.Errorf("addresses of the VIPs: %w", err)
 	}
 	p.wire = newWire(p.log.With("component", "wire"), p.throttle.yield)
-	// Open the packet sockets for ARP and NDP before any heartbeat connection. After a crash, the kernel closes the newest sockets first, and
-	// packet sockets are slow to close. In this order, they cannot delay the closing of the heartbeat connections, by which the other hosts
-	// detect the crash.
+	// Open the packet sockets for ARP and NDP before the heartbeat connections. Other hosts detect a crash of this process when those
+	// connections close. The kernel closes the newest sockets first, and packet sockets are slow to close, so the packet sockets must be the
+	// older ones.
 	p.wire.openEarly(onLink.All())
 	p.proxyHealth = newProxyCheck(p.config, p.log.With("component", "proxy"))
 	p.grader = p.newGrader()
@@ -146,7 +146,7 @@ func (p *Process) open(ctx context.Context) error {
 	p.openRouters()
 	p.openRehash()
 	p.openServices(ctx)
-	// The host must accept packets for its BGP addresses before the speaker announces them.
+	// The host must accept packets for its BGP addresses before the speaker announces them. The argument holds the addresses of Services.
 	p.putBGPAddressesOnLoopback(p.services.speakerPlacement.groups)
 	return p.openSpeaker()
 }
@@ -196,7 +196,7 @@ func (p *Process) openGossip() error {
 	}
 	sharedKeys := &keys{}
 	p.keys = sharedKeys
-	// Do not serve while another host has the same name, because each would mistake the other's messages for its own.
+	// Make the health check fail while another host has the same name, because each would mistake the other's messages for its own.
 	p.proxyHealth.veto = func() string { return p.gossip.NameClashMessage() }
 	p.gossip, err = gossip.New(gossip.Config{
 		Yield:   p.throttle.yield,
@@ -217,7 +217,8 @@ func (p *Process) openHeartbeats() error {
 		listen = netip.AddrPortFrom(p.gossip.Address().Addr(), listen.Port())
 	}
 	var links []string
-	// Require link-layer heartbeats only if the VIPs use plain ARP. With BGP or floating IPs, the hosts may be on different links.
+	// Besides the heartbeats over IP, the hosts can send Ethernet heartbeats on the VIPs' interfaces. The detector warns if none arrive on an
+	// interface in links. So leave links empty with BGP or floating IPs, where the hosts need not share an Ethernet segment.
 	if vipConfig.LinkHeartbeat && len(p.config.BGP.Peers) == 0 && p.floating == nil {
 		links = vipConfig.Interfaces()
 	}
@@ -244,9 +245,9 @@ func (p *Process) openHeartbeats() error {
 	return nil
 }
 
-// addOptionalHeartbeatLinks makes this host also send heartbeats on the interfaces of the VIPs, and on those of the given failover groups
-// of Service addresses. The links are optional: no replies are required there. They matter for hosts whose only common network is that of
-// an address pool, because those hosts must still be able to hand over addresses.
+// addOptionalHeartbeatLinks makes this host also send Ethernet heartbeats on the interfaces of the VIPs and of the Service addresses in
+// groups. These links are optional: the detector does not warn if no heartbeats arrive there. They matter if the hosts can reach each other
+// only in the network of an address pool, because they must still be able to hand over addresses.
 func (p *Process) addOptionalHeartbeatLinks(groups []speaker.VIP) {
 	if p.detector != nil && p.config.VIP.LinkHeartbeat {
 		p.detector.AddInterfaces(append(p.config.OnLinkVIPs().Interfaces(), interfacesOf(groups)...))
@@ -277,10 +278,15 @@ func (p *Process) openSpeaker() error {
 
 		// The speaker's outputs.
 		Kernel: p.kernel, Wire: p.wire, Publisher: p, Log: p.log.With("component", "speaker"), Observe: p.onTransition,
-		// Connection draining after a move. OnHoldersChange tells the drainer which other hosts may still have connections of a VIP.
-		DrainTime: p.drainer.drainDuration(), DrainDeadlines: p.drainer.drainDeadlines(), OnHoldersChange: p.drainer.setRingMembers,
-		// BGP. OnServersChange reports a change in the hosts that serve a VIP. Resumed means that a previous process has served BGP VIPs.
-		Routers: p.routers, RoutersChanged: p.routers.changed, OnServersChange: p.onServersChanged, Resumed: p.routers.resumed,
+		// After a VIP has moved, its former owner still serves ("drains") the open connections.
+		DrainTime:       p.drainer.drainDuration(),
+		DrainDeadlines:  p.drainer.drainDeadlines(),
+		OnHoldersChange: p.drainer.setRingMembers, // receives the other hosts that may still have connections of a VIP
+		// BGP.
+		Routers:         p.routers,
+		RoutersChanged:  p.routers.changed,
+		OnServersChange: p.onServersChanged, // receives the hosts that serve a VIP
+		Resumed:         p.routers.resumed,  // a previous process has served BGP VIPs, so their connections may still exist
 		// The events to which the speaker reacts.
 		MemberEvents: p.memberEvents, Conflicts: p.wire.conflicts, Health: p.health, KernelChanged: p.addresses.Changes(),
 	})
@@ -328,8 +334,7 @@ func (p *Process) Run(ctx context.Context) error {
 	partsCtx, stopParts := context.WithCancel(context.WithoutCancel(ctx))
 	socketCtx, stopSocket := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopSocket()
-	// Each call of StartStage below runs the tasks of one stage. Once they have all returned, it calls its third argument, which stops the
-	// next stage.
+	// StartStage(ctx, g, stopNext, tasks...) runs the tasks in g. Once they have all returned, it calls stopNext, which ends the next stage.
 	parts := []func(context.Context) error{p.routes.Run, p.services.run}
 	if p.speaker == nil {
 		// awaitStartOver ends Run with ErrStartOver once VIPs are configured, so that the caller creates a new Process with a speaker.

@@ -82,10 +82,10 @@ func (p *proxyCheck) run(ctx context.Context, send func(speaker.Health)) error {
 	first := true
 	ticker := time.NewTicker(statePollInterval)
 	defer ticker.Stop()
-	// echoes is the series of echoes that has followed the previous poll, or nil. Its methods accept a nil receiver. It is ended only after
-	// the next poll, because checkOnce needs to see whether an overdue echo still gets its reply during that poll.
+	// echoes is the series of echoes that has followed the previous poll. It may be nil, which its methods accept.
 	var echoes *echoSession
 	for {
+		// Keep the echoes' connection open during the poll, because checkOnce needs to see whether an overdue echo still gets its reply.
 		current := p.checkOnce(ctx, echoes.overdue)
 		echoes.end()
 		echoes = nil
@@ -155,8 +155,8 @@ func (p *proxyCheck) checkOnce(ctx context.Context, echoOverdue func() bool) spe
 		if p.diagnose(p.workerPIDs) != hung {
 			continue // The workers are starved, so wait for another timeout.
 		}
-		// The workers seem to hang, so give up if nginx has been silent for a full timeout. After a shortened wait, that is only true if the echo
-		// is still unanswered too. If its reply has arrived in the meantime, wait once more.
+		// The workers seem to hang. Give up only if nginx has been silent for a full timeout. A shortened wait is less than that, so it suffices
+		// only if the echo from before the wait is still unanswered too. Otherwise wait once more.
 		if silentForFullTimeout := !shortened || echoOverdue(); silentForFullTimeout {
 			break
 		}

@@ -17,9 +17,12 @@ import (
 const (
 	// echoInterval equals the interval of the heartbeats to the other hosts, so that one wake-up sends both.
 	echoInterval = 50 * time.Millisecond
-	// overdueEchoDeduction is deducted from the next poll's timeout if an echo is overdue. That poll starts 100 ms after the last reply: one
-	// interval passes until the next echo is sent, and another until that echo is overdue. Without echoes, the poll would have started after
-	// 30 ms. Deducting the difference of 70 ms detects a hung nginx equally fast in both cases.
+	// overdueEchoDeduction shortens the timeout of the poll that follows an overdue echo, so that echoes do not slow down the detection of a
+	// hang. Suppose that nginx replies at 0 ms, and then hangs:
+	//   - Without echoes, the next poll would start at 30 ms.
+	//   - With echoes, the next echo is sent at 50 ms, and is overdue at 100 ms. Only then does the poll start.
+	//
+	// The deduction is the difference, 70 ms.
 	overdueEchoDeduction = 2*echoInterval - statePollInterval
 	// maxStatePollInterval is how often the state is polled while echoes succeed. A poll costs as much as twenty echoes.
 	maxStatePollInterval = 5 * time.Second
@@ -45,7 +48,7 @@ type echoSession struct {
 // late, if this host must stop serving for another reason, or after maxStatePollInterval.
 // The caller must call end on the result, which is nil if no session was started.
 func (p *proxyCheck) runEchoSession(ctx context.Context) *echoSession {
-	// Echoes are disabled, or the running version of nginx's Lua code is known not to support them.
+	// Echoes are disabled, or an earlier session has found that this version of nginx's Lua code (p.luaBuild) does not support them.
 	if p.dialEcho == nil || p.buildWithoutEcho == p.luaBuild {
 		return nil
 	}
@@ -62,24 +65,23 @@ func (p *proxyCheck) runEchoSession(ctx context.Context) *echoSession {
 		stop(cause)
 	}()
 	sentAt := time.Now()
-	// pollAt is when the next regular poll is due. Polls and echoes both run at multiples of their interval, so one echo falls exactly on the
-	// next multiple of maxStatePollInterval (tick.Until). That echo must be the last of the session. Its timer may fire a little early, so set
-	// pollAt half an echo interval before it.
+	// The first echo after pollAt is the last of the session. Echoes are sent at multiples of echoInterval, so one falls exactly on the next
+	// multiple of maxStatePollInterval. tick.Until returns the time until then. That echo should be the last. Its timer may fire a little
+	// early, so pollAt lies half an echo interval before it.
 	pollAt := time.Now().Add(tick.Until(maxStatePollInterval) - echoInterval/2)
 	// The callback runs every echoInterval, until stop ends the session. If the timer cannot be created, the caller falls back to polling.
 	_ = p.every(ctx, echoInterval, func() {
 		now := time.Now()
 		unanswered := e.unanswered.Load()
 		switch {
-		case unanswered && now.Sub(sentAt) < echoInterval*9/10: // Keep waiting until a full interval is over. 9/10 allows for timer jitter.
+		case unanswered && now.Sub(sentAt) < echoInterval*9/10: // The reply is not overdue yet. 9/10 allows for timer jitter.
 		case unanswered || p.relay.lost() || p.veto() != "":
 			// The reply is late, the stream process (the relay) is gone, or veto gives another reason why the host must not serve.
 			stop(nil)
 		default:
 			sentAt = now
-			// Send the next echo. If a poll is due, end the session right after this echo's reply, so that the poll follows the reply without a gap
-			// in which a hang would go unnoticed. A poll is due after pollAt, and also if the last poll found new workers, because more may be
-			// starting.
+			// Send the next echo. It is the session's last if the regular poll is due, or if the last poll found new workers, because more may be
+			// starting. The session then ends as soon as the reply arrives. So the poll follows without a gap in which a hang would go unnoticed.
 			e.endAfterReply.Store(p.workersChanged || now.After(pollAt))
 			e.unanswered.Store(true)
 			_ = conn.Ping() // readReplies notices a broken connection.

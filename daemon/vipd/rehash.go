@@ -27,11 +27,10 @@ const (
 
 // rehash keeps connections alive when BGP routers redistribute traffic (an ECMP rehash), for example because a host has joined. A packet
 // can then reach a host that does not have its connection. The hosts pass such packets around a ring, through the UDP tunnel of vip/drain.
-// rehash supplies that tunnel with the current hosts and addresses. It also gives each host its own range of NAT source ports, so that the
-// port of a pod's reply shows which host has the connection.
+// rehash supplies that tunnel with the current hosts and addresses.
 //
-// It works with three other parts of the Process: the speaker decides which virtual IPs (VIPs) this host serves, routers announces them
-// by BGP, and services programs the kernel's forwarding rules. routers.isSingleHost is set if the configuration names no other host.
+// A pod's reply can reach the wrong host too. So rehash also gives each host its own range of NAT source ports. The port of a reply then
+// shows which host has the connection.
 type rehash struct {
 	process *Process
 	tunnel  *drain.Tunnel // nil on a single host, or if vip.flowPort is 0
@@ -46,15 +45,17 @@ func (p *Process) openRehash() {
 	r := &rehash{process: p, wake: make(chan struct{}, 1)}
 	r.ringHosts.Store(&drain.Shares{p.host}) // At first, this host is alone in the ring, and has all ports.
 	if port := p.config.VIP.FlowPort; p.gossip != nil && port != 0 {
-		r.waitingToJoin.Store(!p.routers.isSingleHost)
+		r.waitingToJoin.Store(!p.routers.isSingleHost) // If the configuration names no other host, there is no ring to join.
 		r.tunnel = drain.NewTunnel(drain.TunnelConfig{
 			Host: p.host, Listen: netip.AddrPortFrom(p.gossip.Address().Addr(), uint16(port)), OnRingChange: r.setRingHosts,
 			Log: p.log.With("component", "flows"),
 		})
 	}
 	p.rehash = r
-	p.routers.startingUp = &r.waitingToJoin // routers announces nothing while this flag is set.
-	p.routers.rejoined = r.mayAnnounceAgain // routers calls this after the host has lost all its BGP sessions.
+	// p.routers announces the addresses by BGP. It announces nothing while startingUp is set. After the host has lost and regained all its BGP
+	// sessions, it also waits until mayAnnounceAgain returns true.
+	p.routers.startingUp = &r.waitingToJoin
+	p.routers.rejoined = r.mayAnnounceAgain
 }
 
 // refresh makes run reread the hosts and addresses. It does not block, and r may be nil.
@@ -86,7 +87,7 @@ func (r *rehash) ownerOfPort(port uint16) string { return r.ringHosts.Load().Hos
 func (r *rehash) run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	if r.tunnel != nil {
-		r.tunnel.Set(r.plan()) // Set the plan first, or Run would remove the previous process's tunnel.
+		r.tunnel.Set(r.plan()) // Without a plan, Run would remove the tunnel that the previous process has left in the kernel.
 		g.Go(func() error { return r.tunnel.Run(ctx) })
 	} else if err := drain.RemoveTunnel(); err != nil {
 		r.process.log.Warn("the tunnel of an earlier configuration stays", "err", err)
@@ -99,7 +100,7 @@ func (r *rehash) run(ctx context.Context) error {
 		if r.tunnel != nil {
 			r.tunnel.Set(plan)
 		}
-		hasBGPAddresses := len(plan.Routed) > 0
+		hasBGPAddresses := len(plan.Routed) > 0 // Routed lists the addresses that are announced by BGP.
 		if hasBGPAddresses {
 			r.process.services.setPorts(r.sourcePortRange())
 			nextPoll = tick.After(time.Second)
@@ -137,7 +138,8 @@ func (r *rehash) tryJoin(deadline time.Time) (joined bool) {
 	if !r.waitingToJoin.Load() {
 		return true
 	}
-	// While a VIP is in the state Init, this host does not know the other hosts yet, so its view of the ring may be incomplete.
+	// The speaker, which decides what this host serves, keeps a VIP in the state Init until it knows the other hosts. Until then, this host's
+	// view of the ring may be incomplete.
 	initializing := slices.ContainsFunc(r.process.speaker.Status().VIPs, func(v speaker.VIPStatus) bool {
 		return v.Mode.BGP() && v.State == speaker.Init
 	})
@@ -150,9 +152,9 @@ func (r *rehash) tryJoin(deadline time.Time) (joined bool) {
 	return true
 }
 
-// prepared reports whether this host can receive traffic without breaking the connections of other hosts. For that, all hosts must have
-// added this host to their rings. With direct server return, this host must also have learned from the others which Kubernetes node has
-// each open connection.
+// prepared reports whether this host can receive traffic without breaking the connections of other hosts. That has two conditions. All
+// hosts must have added this host to their rings. And for direct server return, this host must have learned from the others which
+// Kubernetes node has each open connection (the "pins").
 func (r *rehash) prepared() bool {
 	return r.tunnel.Prepared() && r.process.services.dsrManager.PinsSynced()
 }
@@ -236,22 +238,19 @@ func (r *rehash) problems() (list []string) {
 	return list
 }
 
-// addBGPAddresses tells the NAT rules which addresses are announced by BGP. It reads p.modes, which says how each shared address is
-// announced. It fills in these lists of p.network, the input for the NAT rules:
-//   - Routed: all BGP addresses.
-//   - Spread: those that all hosts announce at once.
-//   - WithoutARP: those that cannot be the source address after NAT, because pods could not reply to them.
-//   - ReplyPaths: the interfaces on which a BGP address may be the source address after NAT.
+// addBGPAddresses adds the addresses that are announced by BGP to p.network, the input for the NAT rules. Routed gets all of them, and
+// Spread gets those that all hosts announce at once.
 //
-// The last two are filled in only with autoSNAT, which means that the setting vip.snat has its default value. The function then assumes
-// that pods can reply to a BGP address if they are behind the uplink, the interface towards the routers.
+// The kernel may use such an address as the source of a connection that it forwards to a pod, but only if the pod can reply to it. autoSNAT
+// means that the setting vip.snat leaves that decision to headgate.
 func (p *placement) addBGPAddresses(host hostNetwork, autoSNAT bool) { //nolint:revive // flag-parameter: a setting
 	for _, a := range slices.SortedFunc(maps.Keys(p.modes), netip.Addr.Compare) {
 		if !p.modes[a].BGP() {
 			continue
 		}
 		p.network.Routed = append(p.network.Routed, a)
-		// If the address lies in a local subnet, pods in that subnet would use ARP to reach it, and get no answer.
+		// If the address lies in a local subnet, pods in that subnet would use ARP to reach it, and get no answer. WithoutARP keeps the rules
+		// from using it as a source.
 		if autoSNAT && host.subnetIndexOf(a) >= 0 {
 			p.network.WithoutARP = append(p.network.WithoutARP, a)
 		}
@@ -259,6 +258,7 @@ func (p *placement) addBGPAddresses(host hostNetwork, autoSNAT bool) { //nolint:
 			p.network.Spread = append(p.network.Spread, a)
 		}
 	}
+	// Assume that pods can reply to a BGP address if they are behind the uplink, which is the interface towards the routers.
 	if uplink := host.uplink(p.bgpPlan); autoSNAT && uplink != "" && len(p.network.Routed) > 0 {
 		for _, iface := range append([]string{uplink}, host.tunnels[uplink]...) { // the uplink, and the tunnels that run over it
 			p.network.ReplyPaths = append(p.network.ReplyPaths, nat.ReplyPath{Interface: iface, Routed: true})

@@ -29,10 +29,11 @@ func (s *services) openDSR() {
 		PathProber: pathprobe.Prober{}, // tests whether DSR works through each node
 		Members:    p.othersMetadata,
 		Probe:      p.probeLink,
-		Changed:    s.reapply,
+		Changed:    s.reapply,        // is called when the manager's decisions may have changed
 		Yield:      p.throttle.yield, // pauses this real-time process during long work
 		Log:        s.log,
-		Flows:      func(k forward.Key) ([]dsr.Flow, error) { return nat.DirectFlows(k, p.throttle.yield) },
+		// Flows reads the kernel's table of a port's connections, and Call sends a request to the manager of another host.
+		Flows: func(k forward.Key) ([]dsr.Flow, error) { return nat.DirectFlows(k, p.throttle.yield) },
 		Call: func(ctx context.Context, host string, request []byte) ([]byte, error) {
 			return p.gossip.Query(ctx, host, gossip.TopicDirectReturn, request)
 		},
@@ -90,8 +91,8 @@ func (s *services) reapply(ctx context.Context) {
 func (s *services) chooseDSRServices(state *serviceState) {
 	// Adapt replaces entries of state.services. Keep the validated originals, so that the next update can tell which services are unchanged.
 	state.validated = maps.Clone(state.services)
-	// Adapt turns DSR on or off in each service. Its callback describes how the service's address is attached to this host. It returns "pins",
-	// which keep each open connection on the node that has it.
+	// Adapt turns DSR on or off in each service. It calls the function to learn the service's interface, and whether anything on this host
+	// rules DSR out. It returns "pins", which keep each open connection on its node when nodes are added or removed.
 	pins := s.dsrManager.Adapt(state.services, func(service *forward.Service) dsr.NetworkAttachment {
 		return dsr.NetworkAttachment{
 			Interface: state.interfaces[service.Address.Addr()],
@@ -105,7 +106,7 @@ func (s *services) chooseDSRServices(state *serviceState) {
 // whyDSRIsImpossible returns the reason why this host cannot use DSR for a service, or "".
 func (s *services) whyDSRIsImpossible(state *serviceState, service *forward.Service) string {
 	address := service.Address.Addr()
-	// DSR needs the nftables statement "dup". Test for it once for each IP family.
+	// DSR passes packets to a node with the nftables statement "dup", which needs a kernel module. Test for it once for each IP family.
 	isIPv4 := address.Is4()
 	if _, tried := s.dupSupportErrors[isIPv4]; !tried {
 		s.dupSupportErrors[isIPv4] = nat.CheckDupSupport(address)
@@ -113,7 +114,7 @@ func (s *services) whyDSRIsImpossible(state *serviceState, service *forward.Serv
 	if err := s.dupSupportErrors[isIPv4]; err != nil {
 		return fmt.Sprintf("on edge host %s, %v: load the modules nft_dup_ipv4 and nft_dup_ipv6, and restart headgate-vip", s.process.host, err)
 	}
-	if vipName := state.vipOf[address]; vipName == "" {
+	if vipName := state.vipOf[address]; vipName == "" { // The address is neither a configured VIP nor a usable address from a pool.
 		return fmt.Sprintf("edge host %s does not have the address as a shared one: see 'headgate vip status' there", s.process.host)
 	}
 	// subnetIndexOf returns the index of this host's subnet that contains the address, or -1.

@@ -16,12 +16,12 @@ import (
 	"headgate/vip/speaker"
 )
 
-// The type services is the part of the VIP process that makes the kernel forward TCP and UDP ports to pods. Its field appliedState holds
-// the current ports and their endpoints, as a serviceState. The exported methods in this file implement conntracksync.Edge, through which
-// the flow replicator learns about the other hosts and the virtual IPs (VIPs) that they share.
+// This file maintains the kernel's connection tracking entries ("flows") for the TCP and UDP services that the kernel forwards to pods. It
+// deletes the flows that no longer fit their service. It also supports the flow replicator, which copies flows to the other hosts so that
+// connections survive a failover. The exported methods implement conntracksync.Edge, the replicator's view of this process.
 
-// maintainFlows manages the kernel's connection tracking entries ("flows") until ctx ends. After a change of the services, it deletes
-// stale flows. Once the kernel forwards any service, it also starts the flow replicator, which copies flows to the other hosts.
+// maintainFlows runs until ctx ends. After a change of the services, it deletes stale flows. Once the kernel forwards any service, it also
+// starts the flow replicator.
 func (s *services) maintainFlows(ctx context.Context) error {
 	const minPause = 100 * time.Millisecond // Pause between rounds, because each may scan all connections.
 	var replicating sync.WaitGroup
@@ -36,7 +36,7 @@ func (s *services) maintainFlows(ctx context.Context) error {
 		if s.flowReplicator != nil && s.appliedState.Load().countInKernel() > 0 {
 			startReplicator()
 		}
-		if !s.hasStaleFlows.Swap(false) {
+		if !s.hasStaleFlows.Swap(false) { // reconcile sets the flag after a change that can make flows stale.
 			continue
 		}
 		began := time.Now()
@@ -95,9 +95,9 @@ func (ss *serviceState) isStale(f conntrack.Flow) bool {
 		return ss.bypassesService(f, service)
 	}
 	if service == nil {
-		// The flow's service has been removed. Delete the flow if it was addressed to the edge hosts or to one of their VIPs. edgeAddresses does
-		// not cover a VIP that was removed together with the service. Movable recognizes the flows of such a VIP, because it is true if the
-		// flow's destination is also its NAT source, which happens only on a VIP.
+		// The flow's service has been removed. Delete the flow if its destination belongs to the edge hosts. edgeAddresses has their current
+		// addresses, but lacks a VIP that was removed together with the service. Movable recognizes the flows of such a VIP: it reports that the
+		// flow's NAT source equals its destination, which happens only on a VIP.
 		return ss.edgeAddresses[f.Service.Addr()] || f.Movable()
 	}
 	// The service still exists. Only UDP flows and unanswered TCP connection attempts can switch to another endpoint, and they must do so if
@@ -135,8 +135,9 @@ func (ss *serviceState) mayHaveStaleFlows(old *serviceState) bool {
 	return len(ss.services) > len(old.services) || ss.flushes != old.flushes || updatesRecovered
 }
 
-// losesEndpoints reports whether existing flows may lead to an endpoint that next no longer allows. Flows are allowed to a service's Peers,
-// and to its BypassedNodePorts, which keep their existing flows but get no new ones.
+// losesEndpoints reports whether existing flows may lead to an endpoint that next no longer allows. A service allows two kinds of
+// endpoints. Peers are its regular endpoints. BypassedNodePorts are NodePorts that it used before this host could reach the pods directly;
+// they keep their existing flows, but get no new ones.
 func losesEndpoints(before, next *forward.Service) bool {
 	return !slices.Equal(before.BypassedNodePorts, next.BypassedNodePorts) ||
 		slices.ContainsFunc(before.Peers, func(p forward.Peer) bool { return !next.HasPeer(p.Address) })
@@ -195,9 +196,9 @@ func (s *services) Owner(a netip.Addr) (host string, servedHere bool) {
 	status := s.process.speaker.Status()
 	for i := range status.VIPs {
 		if v := &status.VIPs[i]; v.Name == name {
-			// Reason says why the VIP has entered its current state. With these two reasons, this host has given the VIP up by itself.
-			wasPlannedMove := v.Reason == speaker.HandedOver || v.Reason == speaker.ProxyNotReady
-			justHandedOver := wasPlannedMove && status.Time.Sub(v.Since) < afterMove
+			// Reason says why the VIP has entered its current state. This host gives a VIP up in a planned move, or because its nginx has failed.
+			gaveVIPUp := v.Reason == speaker.HandedOver || v.Reason == speaker.ProxyNotReady
+			justHandedOver := gaveVIPUp && status.Time.Sub(v.Since) < afterMove
 			return string(v.Owner), v.State == speaker.Active || justHandedOver
 		}
 	}

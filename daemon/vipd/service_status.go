@@ -16,11 +16,10 @@ import (
 )
 
 // This file reports on the TCP and UDP services whose forwarding rules this process writes to the kernel. A service can fail in three ways:
-//   - The last update (s.appliedState) has an error. The error concerns the whole update, the service's address, or the service alone.
+//   - The last update of the rules had an error (s.appliedState). The error may concern all services, all services on one address, or
+//     just this service.
 //   - A setting of this host, an "obstacle", keeps the valid service from working (s.blocked).
 //   - A firewall drops its forwarded packets, which the kernel's counters reveal (s.counters).
-//
-// The process may run with real-time priority, so long listings call throttle.yield regularly to give up the CPU.
 
 const seeDoctor = ": see 'headgate doctor'"
 
@@ -32,14 +31,16 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 	}
 	state := s.appliedState.Load()
 	counters := s.counters.Load()
-	// Addresses counts the addresses from pools. Flushes counts how often another program has deleted the rules. Pinned counts the flows of
-	// direct server return that are tied to a node.
 	status := &vipclient.Services{
-		InKernel: state.countInKernel(), Addresses: len(state.network.Pooled), Totals: counters.totals, Flushes: state.flushes,
-		Pinned: s.dsrManager.PinCount(), Problems: state.problems(),
+		InKernel:  state.countInKernel(),
+		Addresses: len(state.network.Pooled), // the addresses that Services have got from pools
+		Totals:    counters.totals,
+		Flushes:   state.flushes,           // how often another program has deleted the rules
+		Pinned:    s.dsrManager.PinCount(), // the flows of direct server return that are tied to a node
+		Problems:  state.problems(),
 	}
-	// The status has three lists. Problems has every problem as text. Unserved repeats the problems that stop traffic. Conditions has every
-	// problem together with its health code.
+	// The status lists the problems in three forms. Problems has the text of each. Conditions has the text together with a health code.
+	// Unserved has only the outages, which are the problems that stop traffic.
 	addWarning := func(format string, args ...any) {
 		status.Problems = append(status.Problems, fmt.Sprintf(format, args...))
 		status.Conditions.Add(health.ForwardingIncomplete, format, args...)
@@ -49,12 +50,12 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 		status.Problems = append(status.Problems, text)
 		status.Unserved = append(status.Unserved, text)
 	}
-	// Problems already has the errors of the last update. Add them to the other two lists.
+	// Problems already has the errors of the last update. Those that affect all services or a whole address count as outages.
 	status.Unserved = state.hostWideProblems()
 	status.Conditions.AddEach(health.ForwardingFailed, status.Unserved)
 	status.Conditions.AddEach(health.ForwardingIncomplete, state.serviceProblems())
-	// offLink lists the addresses outside this host's subnets. Report the first one whose pool specifies no interface, because its traffic may
-	// never arrive.
+	// state.offLink lists the addresses outside this host's subnets. Traffic for such an address may never arrive, unless its pool names the
+	// interface to use. Report the first address whose pool names none.
 	hasNoInterface := func(a netip.Addr) bool { return state.desired.Addresses[a] == "" }
 	if at := slices.IndexFunc(state.offLink, hasNoInterface); at >= 0 {
 		status.OffLink = state.offLink[at].String()
@@ -90,21 +91,22 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 	return status
 }
 
-// hostWideProblems lists the problems of the whole update and of whole addresses. It calls the method problems on a copy of the state from
-// which all other errors are removed.
+// hostWideProblems lists the problems that affect all services, or all services on one address. The method problems formats every error of
+// a state, so it is called on a copy without the other errors.
 func (ss *serviceState) hostWideProblems() []string {
 	hostWide := *ss
 	hostWide.validationErrors = nil // the errors of individual services
 	return hostWide.problems()
 }
 
-// serviceProblems lists the problems of individual services. It omits the problems of the whole update, and those of services whose whole
-// address was refused.
+// serviceProblems lists the problems that affect only one service. Like hostWideProblems, it formats a copy of the state without the other
+// errors.
 func (ss *serviceState) serviceProblems() []string {
 	ofServices := *ss
-	ofServices.err = nil
+	ofServices.err = nil     // the error of the whole update
 	ofServices.refused = nil // the errors of whole addresses
 	ofServices.validationErrors = maps.Clone(ss.validationErrors)
+	// Also leave out the services on a refused address, because hostWideProblems reports that address.
 	maps.DeleteFunc(ofServices.validationErrors, func(key forward.Key, _ error) bool { return ss.refused[key.Address.Addr()] != nil })
 	return ofServices.problems()
 }
@@ -115,6 +117,7 @@ func (s *services) Stats() (map[forward.Key]forward.Stats, error) {
 	all := map[forward.Key]forward.Stats{}
 	if len(state.services) > 0 && state.err == nil {
 		var err error
+		// yield pauses this real-time process now and then, so that a long listing does not starve other processes.
 		all, err = nat.ReadServiceStats(s.process.throttle.yield)
 		if err == nil {
 			err = errors.Join(s.countActive(state, all), s.countDSRConnections(state, all))
@@ -195,12 +198,13 @@ func (s *services) countActive(state *serviceState, all map[forward.Key]forward.
 // isReplicatedFlow reports whether a conntrack entry for a VIP is only the copy of another host's connection.
 func (s *services) isReplicatedFlow(state *serviceState, flow conntrack.Flow) bool {
 	vip := flow.Service.Addr()
-	// With BGP, routers can send this host connections for an address that another host owns, so the owner proves nothing. But only movable
-	// flows are copied between hosts, so a flow that is not movable must be this host's own.
+	// With BGP, a router can send this host a real connection for an address that another host owns, so the owner check below is not reliable.
+	// A flow that is not Movable needs no such check: those flows are never copied, so it is this host's own.
 	if state.modes[vip].BGP() && !flow.Movable() {
 		return false
 	}
-	// If all hosts announce the address, each uses its own range of NAT source ports. The port then shows who has the connection.
+	// If all hosts announce the address (ECMP), each uses its own range of NAT source ports. The port then shows which host has the
+	// connection.
 	if s.isECMP(vip) {
 		return s.process.rehash.ownerOfPort(flow.Source.Port()) != s.process.host
 	}

@@ -79,8 +79,8 @@ type serviceState struct {
 	*placement                                  // the interface and the failover group of each address
 	desired    forward.Desired                  // the services as the daemon has requested them
 	services   map[forward.Key]*forward.Service // the services as they were written to the kernel
-	// validated holds the same services at an earlier stage: after validation, but before chooseDSRServices turned direct server return on or
-	// off for them.
+	// validated holds the services before chooseDSRServices has turned direct server return on or off for them. The next update compares with
+	// these, to skip the validation of unchanged services.
 	validated        map[forward.Key]*forward.Service
 	validationErrors map[forward.Key]error
 	err              error // set if the update as a whole has failed
@@ -139,9 +139,10 @@ func (s *services) Apply(ctx context.Context, desired forward.Desired) {
 	s.reconcile(ctx, nil)
 }
 
-// reconcile applies the desired services, publishes the new state and logs new problems. placed is a placement that the caller has already
-// computed, or nil. With nil, reconcile reuses the previous placement, unless the addresses or the BGP plan have changed. The caller holds
-// s.mu.
+// reconcile applies the desired services, publishes the new state and logs new problems. The caller holds s.mu.
+//
+// placed is a new placement of the addresses. If it is nil, reconcile keeps the previous placement, or computes a new one if the addresses
+// or the BGP plan have changed.
 func (s *services) reconcile(ctx context.Context, placed *placement) {
 	old := s.appliedState.Load()
 	next := &serviceState{
@@ -170,7 +171,8 @@ func (s *services) reconcile(ctx context.Context, placed *placement) {
 	}
 }
 
-// applyToKernel fills in the placement and the services of next, and writes them to the kernel. For placed, see reconcile.
+// applyToKernel fills in the placement and the services of next, and writes them to the kernel. placed is the placement to use, or nil to
+// let this function choose.
 func (s *services) applyToKernel(ctx context.Context, old, next *serviceState, placed *placement) error {
 	if placed != nil {
 		next.placement = placed
@@ -179,10 +181,11 @@ func (s *services) applyToKernel(ctx context.Context, old, next *serviceState, p
 	}
 	next.validateServices(old)
 	s.chooseDSRServices(next)
-	// Before the speaker takes new addresses, find out which VIPs a setting of this host blocks. Skip that after a failed update, because the
-	// check would report that writing the rules works, which is not known yet.
+	// Before the speaker takes new addresses, find out which VIPs a setting of this host blocks, so that it leaves those to other hosts. The
+	// last argument of checkObstacles is the error from writing the rules, which are not written yet. If the previous write has failed, nil
+	// would wrongly clear that error, so skip the check then.
 	if next.placement != old.placement && old.err == nil {
-		s.checkObstacles(ctx, next, nil) // nil: writing the rules has not failed
+		s.checkObstacles(ctx, next, nil)
 	}
 	if err := s.install(ctx, next); err != nil {
 		return err
@@ -281,7 +284,8 @@ func (ss *serviceState) validateServices(old *serviceState) {
 	ss.services = make(map[forward.Key]*forward.Service, len(ss.desired.Services))
 	ss.validationErrors = map[forward.Key]error{}
 	for key, service := range ss.desired.Services {
-		// validateService returns a fully valid service as the same pointer. So equal pointers mean that the service is unchanged and was valid.
+		// Skip a service that is unchanged and was valid. Comparing pointers shows both, because validateService returns the very same pointer
+		// only for a fully valid service.
 		if ss.placement != old.placement || old.validated[key] != service {
 			var err error
 			if service, err = ss.validateService(service); err != nil {
@@ -304,7 +308,8 @@ func (ss *serviceState) validateServices(old *serviceState) {
 // no service, such as the host's own SSH port. So they must be in place before the address is added, and stay until it is removed.
 func (s *services) install(ctx context.Context, state *serviceState) error {
 	if state.placement != s.speakerPlacement {
-		// The addresses have changed. Cover both the old and the new pool addresses (Pooled) with rules until the speaker has switched.
+		// The addresses have changed. Until the speaker has switched, the rules must cover both the old and the new pool addresses. So first
+		// write rules in which the list of pool addresses (Pooled) still includes the removed ones.
 		isStillUsed := func(a netip.Addr) bool { return state.vipOf[a] != "" } // vipOf lists all shared addresses of the new placement.
 		removed := slices.DeleteFunc(slices.Clone(s.speakerPlacement.network.Pooled), isStillUsed)
 		oldAndNew := *state.network

@@ -131,8 +131,9 @@ func (v *Validator) Review(ctx context.Context, state State, change Change, now 
 	after, verdict := v.trialBuild(ctx, state, change.Kind, key, change.New, now)
 	verdict.Built = after
 	subject := problem.ObjectOf(change.Kind.Name, change.New.Metadata()) // the object under review
-	// Collect the problems that matter, before and after the change: those of the subject, and those of other objects in its namespace that
-	// only one of the two builds has. pathTypeProblems adds the violations of Config.StrictPathTypes, which a build does not check.
+	// Collect the problems that matter, first from the build without the change, and then from the build with it. These are the subject's own
+	// problems, and those of other objects in its namespace that the change removes or causes. pathTypeProblems adds the violations of
+	// Config.StrictPathTypes, which a build does not check.
 	problemsBefore := append(relevantProblems(before, after, subject), v.pathTypeProblems(before, change.Old)...)
 	problemsAfter := append(relevantProblems(after, before, subject), v.pathTypeProblems(after, change.New)...)
 	// classify turns some problems into warnings, such as a missing dependency. After diffProblems, only the subject's new problems are still
@@ -166,6 +167,7 @@ func (v *Validator) trialBuild(
 		if needsRebuild {
 			continue
 		}
+		// The object may name Secrets or ConfigMaps that the daemon does not watch yet. Fetch those, and build again with them.
 		refs := referencesOf(result, object)
 		withFetched := v.fetchUnwatched(ctx, objects, state.LiveBuild, refs, lookedUp)
 		if withFetched != nil {
@@ -176,9 +178,9 @@ func (v *Validator) trialBuild(
 		if len(rejected) == 0 {
 			break
 		}
-		// Tell the Builder which settings nginx has rejected, so that the next round reports them as problems of the object. Unlike
-		// RejectProfile, RejectProfileOfChanges does not rebuild all hosts: it takes effect only on hosts that are rebuilt anyway. That is enough
-		// here, because the object gets a fresh UID in each round, which makes the Builder rebuild its hosts.
+		// Tell the Builder which settings nginx has rejected, so that the next round reports them as problems of the object.
+		// RejectProfileOfChanges is cheap, because it affects only the hosts that are rebuilt anyway. That includes the object's hosts, because
+		// the object gets a fresh UID in each round.
 		for name, reason := range rejected {
 			v.builder.RejectProfileOfChanges(name, reason)
 		}
@@ -269,8 +271,8 @@ func (v *Validator) fetchUnwatched(
 	if v.config.Lookup == nil {
 		return nil
 	}
-	// fetch looks up those keys that are not in `watched`, which is sorted. It adds each object that it finds to a copy of the snapshot. That
-	// copy replaces `objects`, so that further objects are added to it, and becomes the result withFetched.
+	// fetch looks up the keys that are not in the sorted list watched. It adds each object that it finds to a copy of the snapshot, and stores
+	// that copy in both objects and withFetched.
 	fetch := func(kindName string, keys, watched []snapshot.Key) {
 		if slices.Equal(keys, watched) { // the usual case: the change references nothing new
 			return

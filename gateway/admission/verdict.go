@@ -42,7 +42,9 @@ func classify(problems []problem.Problem) []problem.Problem {
 // isWarningForAdmission reports whether an object may be stored despite the problem.
 func isWarningForAdmission(p problem.Problem, validatedKinds []string) bool {
 	if p.Reason == problem.ConfigRejected {
-		return false // A setting that nginx rejects is an error, even if the build calls it a warning because it can do without the setting.
+		// A setting that nginx rejects is always an error here. The build may call it a warning, for example for an invalid cipher list, because
+		// it can serve the host without that setting.
+		return false
 	}
 	if isMissingDependency(p) {
 		return true
@@ -74,14 +76,16 @@ func isMissingDependency(p problem.Problem) bool {
 }
 
 // relevantProblems picks, from the thousands of problems that a cluster may have, those that matter for the subject, which is the object
-// under review. A build is the configuration computed from all objects. Of `build` and `other`, one includes the change under review, and
-// the other does not.
+// under review. It returns these problems of build:
+//   - all problems of the subject;
+//   - the problems of other objects in the subject's namespace, unless otherBuild has them too.
 //
-// The result has these problems of `build`: all of the subject's, and those of other objects in its namespace that `other` does not have.
-func relevantProblems(build, other *compose.Result, subject problem.Object) []problem.Problem {
+// A build is the configuration computed from all objects. The caller makes one with the change and one without it, and calls this function
+// for each.
+func relevantProblems(build, otherBuild *compose.Result, subject problem.Object) []problem.Problem {
 	var found []problem.Problem
 	// Both lists are sorted, so each search continues where the previous search ended.
-	otherProblems := other.Problems
+	otherProblems := otherBuild.Problems
 	for i := range build.Problems {
 		p := &build.Problems[i]
 		if p.Object.Namespace != subject.Namespace {

@@ -12,9 +12,11 @@ import (
 	"headgate/migrate/framework"
 )
 
-// This file converts the routes of a VirtualServer, the custom resource of F5's NGINX Ingress Controller. The type location stands for
-// one nginx location block, and embeds the Gateway API rule that is being built for it. A field that cannot be converted is reported
-// with FailClosed (the rule then rejects all requests), Differs (the rule behaves differently) or Note.
+// This file converts the routes of a VirtualServer, the custom resource of F5's NGINX Ingress Controller. The type location stands for one
+// nginx location block, and embeds the Gateway API rule that is being built for it.
+//
+// A framework.Field is a field of the input object. Three of its methods add a finding to the migration report: Note (information), Differs
+// (the rule behaves differently) and FailClosed (the rule rejects all requests).
 
 // conditionPattern converts the value of a condition into a regular expression. As in nginx, a plain value is case-insensitive, "~"
 // starts a regular expression, and "~*" starts a case-insensitive one. nginx matches a regular expression anywhere in the value, but
@@ -110,9 +112,9 @@ func (l *location) addSplit(split framework.Field, allSplits []framework.Field) 
 		backend.Filters = scratch.Filters
 		backend.Weight = framework.Weight(split, allSplits)
 	}
-	realRule.Matches = scratch.Matches // A rewrite may have turned a regular expression into a prefix.
+	realRule.Matches = scratch.Matches // Converting a rewrite can change the match, for example from `/app/(.*)` to the prefix /app.
 	realRule.BackendRefs = append(realRule.BackendRefs, scratch.BackendRefs...)
-	realRule.From = append(realRule.From, scratch.From...) // the input fields whose findings affect the rule
+	realRule.From = append(realRule.From, scratch.From...) // From lists the input fields whose findings affect the rule.
 	realRule.SessionPersistence = cmp.Or(realRule.SessionPersistence, scratch.SessionPersistence)
 	realRule.Retry = cmp.Or(realRule.Retry, scratch.Retry)
 }
@@ -224,7 +226,7 @@ func (l *location) convertProxyAction(action framework.Field) {
 
 // convertUpstream converts an upstream's protocol, load balancing, retries, limits, session cookie and health check.
 func (l *location) convertUpstream(backend gatewayv1.HTTPBackendRef, upstream framework.Field) {
-	// tls and grpc stay empty fields unless the feature is on. They are fields, so that findings can point to them.
+	// setBackendProtocol takes the input field that turns each protocol on, so that it can attach findings to it. An empty field means off.
 	var tls, grpc framework.Field
 	if field := upstream.Get("tls.enable"); field.Bool() {
 		tls = field

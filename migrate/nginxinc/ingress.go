@@ -63,7 +63,8 @@ func (c *converter) orDefault(field framework.Field, name string) framework.Fiel
 	return field
 }
 
-// convertIngresses converts all Ingresses into routes. It groups the routes by master and hostname, like nginx's server blocks.
+// convertIngresses converts all Ingresses into routes. It groups the routes by master and hostname. Each group is a server, which
+// corresponds to one server block of nginx.
 func (c *converter) convertIngresses() {
 	type serverKey struct {
 		master   *framework.Object
@@ -79,11 +80,11 @@ func (c *converter) convertIngresses() {
 		// Convert translates the standard fields of the Ingress, and calls the function for each resulting route.
 		ingresses.Convert(c.Conversion, object, func(route *framework.Route) {
 			in := ingress{converter: c, object: object, master: object}
-			hostname := strings.Join(route.Hostnames, "") // each route has at most one hostname
+			hostname := strings.Join(route.Hostnames, "") // the route's only hostname, or "" if it has none
 			if mergeableType(object) == "minion" {
 				in.master = c.joinMaster(route, hostname)
 			} else {
-				c.closeUnlessOwner(route) // the controller gives each host to only one object
+				c.closeUnlessOwner(route) // The controller serves each host from only one object. The routes of all others fail closed.
 			}
 			key := serverKey{in.master, hostname}
 			if servers[key] == nil {
@@ -94,7 +95,7 @@ func (c *converter) convertIngresses() {
 		})
 	}
 	for _, s := range orderedServers {
-		s.finish()
+		s.finish() // gives the rules the same precedence as in nginx, and stores them in their routes
 	}
 }
 
@@ -142,6 +143,7 @@ func (c *converter) joinMaster(route *framework.Route, host string) *framework.O
 func (in ingress) convertRoute(route *framework.Route, srv *server) {
 	in.applyListenPorts(route)
 	srv.redirectCode = in.redirectStatus(route)
+	// If the host serves HTTPS on a port other than 443, the redirect to HTTPS must name that port.
 	httpsIndex := slices.IndexFunc(route.On, framework.Listener.IsHTTPS)
 	defaultHTTPSPort := framework.HTTPS("", "").Port // 443; the arguments would name the certificate's Secret
 	if httpsIndex >= 0 && route.On[httpsIndex].Port != defaultHTTPSPort {
@@ -150,7 +152,8 @@ func (in ingress) convertRoute(route *framework.Route, srv *server) {
 	routePart := serverRoute{route: route}
 	for _, rule := range route.Rules {
 		loc := &location{converter: in.converter, Rule: rule, source: in.object}
-		// nginx compares prefixes as strings, so /app also matches /apple. StringPrefix makes the framework preserve that.
+		// convertPath sets the rule's match. For a prefix, it also returns the path. nginx compares prefixes as strings, so /app also matches
+		// /apple, and setting StringPrefix makes the framework preserve that.
 		loc.StringPrefix = in.convertPath(loc)
 		in.convertPathAnnotations(loc)
 		// HSTS is sent if it is enabled and the host has HTTPS, either here or at a proxy in front.
@@ -203,7 +206,7 @@ func (in ingress) applyListenPorts(route *framework.Route) {
 func (in ingress) redirectStatus(route *framework.Route) int {
 	status := cmp.Or(in.serverAnnotation("http-redirect-code").Int(), statusMovedPermanently)
 	sslRedirect := in.serverAnnotation("ssl-redirect")
-	behindProxy := in.serverAnnotation("redirect-to-https") // redirects by the scheme that a load balancer in front reports
+	behindProxy := in.serverAnnotation("redirect-to-https") // is meant for a controller behind a load balancer that terminates TLS
 	legacy := in.master.Annotation("ingress.kubernetes.io/ssl-redirect")
 	if legacy.Exists() && !in.master.Annotation(orgPrefix+"ssl-redirect").Exists() {
 		sslRedirect = legacy
@@ -292,7 +295,8 @@ func (in ingress) convertBackend(loc *location, backend gatewayv1.HTTPBackendRef
 		}
 		return framework.Field{}
 	}
-	ifListed("websocket-services") // Only mark it as converted: headgate always allows WebSockets.
+	// headgate always allows WebSockets. The annotation is read only to mark it as converted.
+	ifListed("websocket-services")
 	loc.setBackendProtocol(backend, ifListed("ssl-services"), ifListed("grpc-services"))
 	loc.convertLoadBalancing(backend, in.inheritedAnnotation)
 	if words := entryFor(in.object.Annotation(orgPrefix+"rewrites"), service); words != nil {

@@ -27,10 +27,11 @@ const defaultClass = "nginx"
 // manifests. An object fails closed if it is unclear which ConfigMap applies to it.
 func (c *converter) findInstallations() {
 	c.configEntriesByClass = map[string]framework.Field{}
-	// First read the values of Helm releases. A release is registered as an installation only if the input has no Deployment or DaemonSet of
-	// the controller.
+	// First read the values of Helm releases. c.Workloads returns the controller's Deployments and DaemonSets. If the input has any, the next
+	// loop registers the installations from those instead.
 	for _, values := range c.Values() {
-		class, _ := values.Get("controller.ingressClass").Peek().(string) // In older charts, this value is a string instead of a mapping.
+		// In older charts, ingressClass is a string instead of a mapping. Peek returns its raw value, whatever the type.
+		class, _ := values.Get("controller.ingressClass").Peek().(string)
 		class = cmp.Or(class, values.Get("controller.ingressClass.name").Text(), defaultClass)
 		c.configEntriesByClass[class] = c.helmConfigEntries(values)
 		if len(c.Workloads()) == 0 {
@@ -39,11 +40,12 @@ func (c *converter) findInstallations() {
 			}
 			c.addInstallation(values, class, setting("controller.watchNamespace"), setting("controller.watchNamespaceLabel"))
 		}
-		c.ChartExposure(values, values.Get("controller.service")) // makes all routes fail closed if the Service is private
+		// If the controller is reachable only inside the cluster, all routes fail closed, so that the migration does not make them public.
+		c.ChartExposure(values, values.Get("controller.service"))
 	}
 	// Then read the controller's Deployments and DaemonSets.
 	for _, workload := range c.Workloads() {
-		c.ReadExposure(workload) // makes all routes fail closed if the controller is private
+		c.ReadExposure(workload) // does the same as ChartExposure above
 		for _, container := range workload.Get("spec.template.spec.containers").Items() {
 			if image := container.Get("image").Text(); strings.Contains(image, "ingress") {
 				c.readFlags(container.Get("args"))
@@ -105,6 +107,7 @@ func (c *converter) helmConfigEntries(values framework.Field) framework.Field {
 // and by label selector.
 func (c *converter) addInstallation(from framework.Field, class string, namespaceNames, namespaceSelector framework.Setting) {
 	scope := framework.Scope{Classes: []string{class}, Namespaces: namespaceNames.Namespaces()}
+	// A Scope can only list namespaces by name, so replace the label selector by the names of the matching Namespaces.
 	if selector := framework.Selector(namespaceSelector.From, namespaceSelector.Value); selector != nil {
 		for _, namespace := range c.Objects("Namespace") {
 			if (framework.Scope{Labels: selector}).Includes(namespace) {
@@ -184,18 +187,19 @@ func (c *converter) gatewayLabelOf(object *framework.Object) string {
 	if class := classOrDefault(object); class != defaultClass && hasSeveralClasses {
 		label = strings.TrimPrefix(class, defaultClass+"-")
 	}
-	// If several installations share the class, SeparateGateway gives each one after the first its own label.
+	// If several installations share the class, SeparateGateway extends the label of each one after the first with its namespace and name.
 	return c.SeparateGateway(object, framework.ClassOf(object), label)
 }
 
 // addGatewayChecks converts the snippets (raw nginx directives) in each ConfigMap into access checks for the whole Gateway, because
 // the controller applies them to every route that has no snippet of its own.
 func (c *converter) addGatewayChecks() {
-	for _, installation := range c.OwnInstallations() {
+	for _, installation := range c.OwnInstallations() { // the installations of this product
 		entries := c.entriesForClass(cmp.Or(installation.Scope.Classes...)) // the installation's only class
 		for _, key := range globalSnippetKeys() {
-			// These keys hold snippets for the whole of nginx, which are never converted. If one is set, the converted routes already fail closed.
-			// But hosts that the user adds later must fail closed too. A Check without a Policy makes the Gateway reject their requests.
+			// These keys, such as http-snippets, hold raw configuration for the whole of nginx, which is never converted. If one is set, the
+			// converted routes already fail closed. But hosts that the user adds later must fail closed too. A Check without a Policy makes the
+			// Gateway reject their requests.
 			if entries.Key(key).ClosesRoutes() {
 				installation.AddCheck(&framework.Check{From: entries.Key(key)})
 			}
@@ -208,9 +212,9 @@ func (c *converter) addGatewayChecks() {
 	}
 }
 
-// addSnippetCheck adds a Gateway-wide check if the snippet results in a policy, or cannot be converted. To find out which is the case, it
-// converts the snippet for a placeholder location (an nginx location with its Gateway API rule). The placeholder stands for the routes that
-// are created after the migration.
+// addSnippetCheck makes a snippet that may restrict access also protect the routes that are created after the migration. It converts the
+// snippet once more, for a placeholder rule that belongs to no route. If that results in a policy, or fails closed, it adds a check for the
+// whole Gateway.
 func (c *converter) addSnippetCheck(installation *framework.Installation, snippet framework.Field) {
 	placeholder := &location{converter: c, Rule: &framework.Rule{}, source: snippet.Object()}
 	placeholder.convertSnippet(snippet)

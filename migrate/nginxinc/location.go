@@ -32,11 +32,13 @@ type location struct {
 	maxBody, headerBuffer string
 	idleTimeout           time.Duration
 	proxySource           framework.Field
-	// In nginx, a regular expression normally wins over a prefix. priorityPrefix is set for a prefix that wins instead (nginx's ^~).
+	// In nginx, a regular expression normally wins over a prefix. priorityPrefix holds the path if this location is a prefix that wins
+	// instead. That happens in two cases:
+	//   - The user wrote nginx's modifier ^~, as in "^~ /static". The prefix wins over all regular expressions.
+	//   - The user wrote a regular expression, which rewritePath has simplified to a prefix, and wasRegex is set. nginx tries regular
+	//     expressions in order, so the prefix wins only over those that follow it.
 	priorityPrefix string
-	// wasRegex means that the location was written as a regular expression, which rewritePath has simplified to priorityPrefix. nginx tries
-	// regular expressions in order, so this prefix wins only over those that follow it.
-	wasRegex bool
+	wasRegex       bool
 	// clientCertPolicy is the Policy that asks for client certificates. clientCA is the Secret with the CA that verifies them.
 	clientCertPolicy framework.Field
 	clientCA         snapshot.Key
@@ -184,6 +186,7 @@ func (l *location) setRequestHeader(field framework.Field, name, value string) {
 		return
 	case strings.Contains(value, "$"):
 		field.Differs("a value cannot have variables, so the header %s is not set, and what a client sends under that name is removed", name)
+		// The backend may trust this header because nginx always overwrote it, so a client must not be able to supply it.
 		if lowerName != "host" {
 			framework.SetHeader(l.RequestHeaders(), name, "") // An empty value removes the header.
 		}

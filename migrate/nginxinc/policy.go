@@ -18,14 +18,11 @@ import (
 // This file converts the Policy resources of the NGINX Ingress Controller into filters and EdgePolicies (headgate's policy resource).
 // A location stands for one nginx location block, and builds one rule of an HTTPRoute.
 //
-// The converter tracks which input fields it has used, through these methods of framework.Field:
-//   - Reading a value, as with Text or Bool, marks the field as converted.
-//   - MarkConverted, AcceptText and AcceptBool mark a field as converted although its value is not needed.
-//   - Differs and Note only add a finding to the migration report. FailClosed also makes the routes fail closed.
+// The migration tracks which input fields (framework.Field) have been converted. Reading a value, as with Text or Bool, marks its field as
+// converted. So do MarkConverted, AcceptText and AcceptBool, for values that are not needed. A field that stays unread, and that might
+// restrict access, makes its routes fail closed.
 //
-// An unread field that might restrict access makes its routes fail closed.
-//
-// l.dependOn(field) makes the findings about a field apply to the location, and returns the field.
+// Note and Differs add a finding about a field to the migration report. FailClosed does so too, and makes the routes fail closed.
 
 const (
 	noIssuerMessage = "headgate checks the issuer and the audience of every token, and they are not named here; " +
@@ -69,7 +66,7 @@ func (l *location) policySpecsByType(refs []policyRef) map[string][]framework.Fi
 // applyPoliciesOfType converts the policies of one type. Except for accessControl and rateLimit, only the first policy counts. An
 // unknown type stays unread, so the rule fails closed.
 func (l *location) applyPoliciesOfType(policyType string, specs []framework.Field) {
-	spec := l.dependOn(specs[0])
+	spec := l.dependOn(specs[0]) // dependOn makes findings about the field affect this rule, and returns the field.
 	name := specs[0].Object().Name
 	switch policyType {
 	case "accessControl":
@@ -135,12 +132,13 @@ func (l *location) addAuthPolicy(field framework.Field, name, method string, spe
 	l.addPolicy(field, name, framework.Map{"authenticate": []framework.Map{{method: spec}}})
 }
 
-// resolveSecret returns a Secret that headgate can use in place of the one that the field name refers to. The controller requires its own
-// Secret types, such as nginx.org/ca, which headgate does not read. So the result is usually a copy that has the given keys.
-func (l *location) resolveSecret(name framework.Field, keys ...string) snapshot.Key {
-	key := snapshot.Key{Namespace: name.Object().Namespace, Name: name.Text()}
+// resolveSecret returns a Secret that headgate can use in place of the one that secretName names. The controller requires its own Secret
+// types, such as nginx.org/ca, which headgate does not read. So the result is usually a copy with the given keys, which the migration asks
+// the user to create.
+func (l *location) resolveSecret(secretName framework.Field, keys ...string) snapshot.Key {
+	key := snapshot.Key{Namespace: secretName.Object().Namespace, Name: secretName.Text()}
 	if key.Name != "" {
-		key.Name = l.ReadableSecret(name, key, keys...)
+		key.Name = l.ReadableSecret(secretName, key, keys...)
 	}
 	return key
 }

@@ -30,7 +30,8 @@ type server struct {
 	httpsPort int
 }
 
-// gatewayHost is a hostname on one of the generated Gateways. gateway is the label that gatewayLabelOf returns, such as "internal".
+// gatewayHost is a hostname on one of the generated Gateways. A migration generates a Gateway for each ingress class. gateway tells them
+// apart: it is "" for the main Gateway, and for example "internal" for that of the class nginx-internal.
 type gatewayHost struct{ gateway, host string }
 
 // ownerOf returns the object that owns a host (see assignHostOwners), or nil. It looks on the Gateway that serves the given object.
@@ -114,8 +115,8 @@ func (s *server) finish() {
 	excludePriorityPrefixes(all)
 	preserveRegexOrder(regexes)
 	for _, entry := range s.serverRoutes {
-		// Raw nginx snippets in the controller's ConfigMap apply to all hosts, and may restrict access. The route fails closed if
-		// there are any.
+		// The controller's ConfigMap may have raw nginx configuration for all hosts, such as http-snippets. It cannot be converted, and may
+		// restrict access. Adding those entries to From makes the route fail closed.
 		entry.route.From = append(entry.route.From, s.globalSnippets(s.root)...)
 		entry.route.Rules = nil
 		for _, l := range entry.locations {
@@ -212,18 +213,20 @@ func (l *location) excludeFromRegexes(others []*location, excluded string) {
 	}
 }
 
-// literalStart matches the literal text at the start of an anchored pattern. Its last character may be optional, as in "^/apps?".
+// literalStart matches the literal text at the start of an anchored pattern, such as "^/apps" in "^/apps?/.*".
 var literalStart = regexp.MustCompile(`^\^/[\w/-]*`)
 
-// literalPrefix returns a lowercase prefix that all paths matching the location's regular expression share. It may be "".
+// literalPrefix returns a lowercase prefix that all paths matching the location's regular expression share, such as "/app" for
+// "^/apps?/.*". It may be "".
 func (l *location) literalPrefix() string {
 	text := strings.ToLower(literalStart.FindString(l.pattern))
 	if strings.Contains(withoutGroups(l.pattern), "|") { // A top-level alternative may begin with any text.
 		return ""
 	}
-	return strings.TrimPrefix(text[:max(0, len(text)-1)], "^") // drop the last character, which may be optional
+	return strings.TrimPrefix(text[:max(0, len(text)-1)], "^") // Drop the last character, because a "?" or "*" after it makes it optional.
 }
 
+// mayOverlap reports whether a path can begin with both prefixes.
 func mayOverlap(a, b string) bool { return strings.HasPrefix(a, b) || strings.HasPrefix(b, a) }
 
 // preserveRegexOrder keeps the precedence of overlapping regular expressions. nginx uses the first one that matches, but headgate uses

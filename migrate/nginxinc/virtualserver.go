@@ -65,7 +65,7 @@ func (v *virtualServer) convertHost() (children []*framework.Object) {
 }
 
 // noteUnusedUpstreams reports the upstreams that no action names. It must run after the object's actions are converted. Converting an
-// action reads the fields of its upstream, so an upstream with an unread field service is unused.
+// action reads the field "service" of its upstream. So if nothing has read that field, the upstream is unused.
 func noteUnusedUpstreams(object *framework.Object) {
 	for _, upstream := range object.Get("spec.upstreams").Items() {
 		if upstream.Get("service").Unread() != nil {
@@ -103,8 +103,8 @@ func (v *virtualServer) readListeners() {
 	}
 }
 
-// newServerRoute creates an empty route for the VirtualServer or one of its VirtualServerRoutes. from lists the input fields whose
-// findings apply to the route; the host-wide fields of the VirtualServer are added to it.
+// newServerRoute creates an empty route for source, which is the VirtualServer or one of its VirtualServerRoutes. from lists the input
+// fields whose findings affect the route. The VirtualServer's settings for the whole host, such as spec.tls, are added to that list.
 func (v *virtualServer) newServerRoute(source *framework.Object, from []framework.Field) serverRoute {
 	spec := v.root.Get("spec")
 	for _, key := range spec.Keys() {
@@ -112,6 +112,7 @@ func (v *virtualServer) newServerRoute(source *framework.Object, from []framewor
 			from = append(from, spec.Key(key))
 		}
 	}
+	// On lists the listeners to which the route attaches.
 	return serverRoute{
 		route: &framework.Route{Source: source, Hostnames: []string{spec.Get("host").Text()}, On: slices.Clone(v.listeners), From: from},
 	}
@@ -242,8 +243,8 @@ func (c *converter) listenerPort(name framework.Field) int {
 func (c *converter) convertTransportServer(object *framework.Object) {
 	spec := object.Get("spec")
 	spec.Get("ingressClassName").AcceptText()
-	// From lists the fields whose findings apply to the route. Here these are the raw nginx snippets in the controller's ConfigMap, so the
-	// route fails closed if there are any.
+	// The controller's ConfigMap may have raw nginx configuration for all TCP and UDP routes, which cannot be converted. Listing those entries
+	// in From makes their findings affect this route, so that it fails closed.
 	route := &framework.Route{Source: object, From: c.globalSnippets(object)}
 	listener := framework.Listener{Port: 443, Protocol: gatewayv1.TLSProtocolType, Gateway: c.gatewayLabelOf(object)} // adjusted below
 	if host := spec.Get("host").Text(); host != "" {

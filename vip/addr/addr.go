@@ -247,8 +247,9 @@ func (s *Set) withoutLocalRoute(addresses []resolvedAddress) []resolvedAddress {
 func (s *Set) Add(addresses []Address) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	// Without a listing, a foreign address cannot be recognized in advance. So Add records every address as owned, and adds it with
-	// NLM_F_EXCL, which fails if the address exists. If such an address turns out to be foreign, Add takes it out of the state file again.
+	// Add has no listing of the kernel's addresses, so it cannot recognize a foreign address in advance. Instead, it records every address as
+	// owned, and adds it with NLM_F_EXCL, which fails if the address exists. If the existing address turns out to be foreign, Add takes it out
+	// of the state file again.
 	var noListing kernelListing
 	ownedBefore := s.owned // recordOwnership replaces s.owned with a new map, so this map stays unchanged.
 	wanted, errs := s.resolveAll(addresses, noListing)
@@ -272,9 +273,8 @@ func (s *Set) Add(addresses []Address) error {
 	return errors.Join(errs...)
 }
 
-// handleAddResult handles err, the kernel's response to adding target. If the address already exists and is in ownedBefore, it is
-// refreshed. If it exists and is not in ownedBefore, it is reported as foreign. Only an existing address may need a listing of the kernel's
-// addresses.
+// handleAddResult handles err, the kernel's response to adding target. If the address already exists, ownedBefore decides: an address that
+// was owned before this call of Add is refreshed, and any other is reported as foreign.
 func (s *Set) handleAddResult(target resolvedAddress, err error, ownedBefore ownedAddresses, changed *changeLog) error {
 	if err == nil {
 		s.recordRefresh(target)
@@ -613,8 +613,8 @@ func (s *Set) removeUnwanted(wanted []resolvedAddress, existing kernelListing, c
 
 // removeEntries removes the addresses of the stale entries from the kernel. It returns one error per entry, which is nil on success.
 func (s *Set) removeEntries(stale []stateEntry, wantedEntries map[stateEntry]bool, existing kernelListing, changed *changeLog) []error {
-	// The addresses are removed in two groups: those that the kernel has listed, and those that may exist although it has not.
-	// Only the first group is logged.
+	// listed collects the addresses that the kernel has listed. If that listing is incomplete, unlisted collects the addresses as the state
+	// file describes them, because they may exist too. Both groups are removed, but only the first is logged.
 	var listed, unlisted []kernelAddress
 	var listedEntries, unlistedEntries []int // for each address of a group, the index of its entry in stale
 	for i, e := range stale {
@@ -627,7 +627,7 @@ func (s *Set) removeEntries(stale []stateEntry, wantedEntries map[stateEntry]boo
 			}
 		}
 		if existing.partial && !isWantedUnderOtherLinkName(wantedEntries, e) {
-			// The kernel's listing is incomplete, so the address may exist without being listed. Removing a missing address is harmless.
+			// Removing a missing address is harmless.
 			unlisted = append(unlisted, e.toKernelAddress())
 			unlistedEntries = append(unlistedEntries, i)
 		}
@@ -741,8 +741,7 @@ func toNetlinkAddr(target resolvedAddress) *netlink.Addr {
 		a.Flags |= unix.IFA_F_NODAD
 		return a // PreferedLft stays 0, which marks the address as deprecated
 	}
-	// An IPv4 address is not marked as deprecated. The kernel would still choose it as a source, and only the output of "ip addr" would
-	// change.
+	// Do not mark an IPv4 address as deprecated, because that would not stop the kernel from choosing it as a source.
 	a.PreferedLft = a.ValidLft
 	if target.Interface == loopback {
 		// Limit a VIP on the loopback interface to the scope "host". With a wider scope, an interface without an address would use this VIP as

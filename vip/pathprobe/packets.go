@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// This file builds and parses the raw packets with which a gateway host probes a service through a Kubernetes node. The packets have
-// neither IP options nor TCP options.
+// This file builds and parses the raw packets with which an edge host probes a service through a Kubernetes node. The packets have neither
+// IP options nor TCP options.
 const (
 	ipv4HeaderBytes = 20
 	ipv6HeaderBytes = 40
@@ -18,9 +18,9 @@ const (
 
 	// hopLimit is the TTL of a probe. It is just enough to reach a pod, or a virtual machine inside that pod.
 	//
-	// A node that does not serve the address routes the probe back to a gateway host, where it arrives with a TTL of 2. That host drops
-	// packets with such a low TTL. With a higher one, it would forward the probe to another node, whose response would hide the fault of the
-	// first node.
+	// The TTL must not be higher. A node that does not serve the address routes the probe back to an edge host, where it arrives with a TTL of
+	// 2. Edge hosts drop packets with such a low TTL, so the probe fails, as it should. With a higher TTL, the edge host would pass the probe
+	// on to another node. That node would respond, and the first node would seem to work.
 	hopLimit = 3
 
 	synFlag   = 0x02
@@ -105,9 +105,10 @@ func parseSegment(p []byte) (segment, bool) {
 	}, true
 }
 
-// unreachablePacket returns an ICMP error from source, which tells the sender of a segment that the segment could not be delivered. The
-// error should end the sender's half-open connection, and Linux does that only for certain ICMP codes. So the code is "host unreachable" in
-// IPv4, and "port unreachable" in IPv6.
+// unreachablePacket returns an ICMP error from source, which tells the sender of a segment that the segment could not be delivered.
+//
+// Prober.Delivers sends this error to a server, and then tests whether the server has discarded its half-open connection. Linux discards it
+// only for certain ICMP codes. So the code is "host unreachable" in IPv4, and "port unreachable" in IPv6.
 func unreachablePacket(source netip.Addr, undelivered segment) []byte {
 	const (
 		// Each pair is an ICMP type and its code.

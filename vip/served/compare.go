@@ -1,6 +1,6 @@
-// Package served compares the routing state that the gateway hosts of a group serve, so that a virtual IP address moves only to a host
-// that serves better. A host reads its state from its sources: a main ("home") Kubernetes cluster or manifest folders, and optionally
-// further clusters.
+// Package served compares the routing state that the edge hosts of a group serve, so that a virtual IP address moves only to a host that
+// serves better. A host reads its state from its sources: a main ("home") Kubernetes cluster or manifest folders, and optionally further
+// clusters.
 //
 // Each host's daemon has a Tracker, which exchanges Reports with the other hosts (its partners) and condenses the result into a
 // Summary. The VIP process sends that Summary with its heartbeats, and calls Compare before it moves an address. The package does no
@@ -61,8 +61,8 @@ type Host struct {
 	// Grade holds the host's known faults, such as grade.DiskUnwritable. The worst of them rates the host as Current, Impaired, Stale or Down,
 	// from best to worst.
 	Grade grade.Assessment
-	// Level is that rating as a number, where higher is worse. Unlike Grade, it is specific to one address: a host that cannot serve that
-	// address has the Level of Down.
+	// Level is that rating as a number, from 0 for Current to 3 for Down. It can be worse than Grade, because it applies to one particular
+	// address: a host that cannot serve that address has the Level 3, however healthy it is otherwise.
 	Level int
 	State Summary
 }
@@ -92,7 +92,8 @@ func Compare(own, other *Host) Verdict {
 		return Worse
 	}
 	if ownUnfit && !otherUnfit {
-		// The other host may only look fit because its daemon is stopped or starting, and has reported no state. That does not justify a move.
+		// If the daemon of other is stopped or starting (IsNotProbingNodes), other may look fit only because it has reported no state. That does
+		// not justify a move.
 		if other.IsNotProbingNodes() && !other.State.Known() {
 			return Preferred
 		}
@@ -124,8 +125,8 @@ func compareStates(own, other *Host) Verdict {
 		return Unrelated // the host with the newer state has an incomplete installation, so each host is better in one respect
 	case ownIsNewer:
 		return Worse
-	case own.Level < grade.Stale.Level(): // From here on, own has the older state.
-		return Preferred // own is not Stale, so it still reads its source. Give it time to catch up.
+	case own.Level < grade.Stale.Level(): // own has the older state, but still reads its source.
+		return Preferred // Give own time to catch up.
 	}
 	return Better
 }
@@ -165,8 +166,8 @@ func compareGrades(own, other *Host) Verdict {
 	case own.Level == other.Level:
 		return Equal
 	case max(own.Level, other.Level) >= grade.Down.Level():
-		// Exactly one host is down. Compare lets that case get here only if the healthier host may have the same fault without knowing it (see
-		// downComparedTo). A move would not help then.
+		// Exactly one host is down. Compare normally decides that case itself. It gets here only if the healthier host may have the same fault
+		// without knowing it, such as unreachable nodes. A move would not help then.
 		return Unrelated
 	case own.Level < other.Level:
 		return Worse
@@ -188,8 +189,8 @@ func compareFaults(own, other *Host) Verdict {
 	case other.lacksFilesOf(own):
 		return Worse
 	case own.withoutDaemon() && otherFailing == 0:
-		// For a host without a daemon, all sources count as failing, which would only make other Steadier below. But such a host also runs no
-		// health checks, so other is Better.
+		// Without a daemon, own reads no source, for which the cases below would only return Steadier. But own also runs no health checks, which
+		// is worse.
 		return Better
 	case onlyOwnFailing != 0 && onlyOtherFailing != 0:
 		return Equal // each host misses a source that the other can read
@@ -232,13 +233,14 @@ func (h *Host) lacksFilesOf(other *Host) bool {
 //
 // The exception is a fault that other may have too, without knowing it. Suppose that the cluster's nodes become unreachable for both hosts,
 // while the daemon of other is stopped. Only h notices, and is Down. other looks healthier, but moving the address there would not help, so
-// h is excused. h is never excused if its own daemon has not responded yet (grade.NoDaemon).
+// h is excused.
 func (h *Host) downComparedTo(other *Host) bool {
 	if h.Level < grade.Down.Level() {
 		return false
 	}
 	otherLooksHealthier := other.Level < h.Level
 	otherMayShareFault := h.Grade.Has(grade.NodesUnreachable) && other.IsNotProbingNodes() && otherLooksHealthier
+	// The excuse is only for a host whose own daemon has responded since the VIP process started. Until then, h has the fault NoDaemon.
 	isExcused := otherMayShareFault && !h.Grade.Has(grade.NoDaemon)
 	return !isExcused
 }

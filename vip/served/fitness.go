@@ -5,23 +5,23 @@ import (
 	"time"
 )
 
-// This file decides whether a gateway host is fit to serve, by comparing it with the other hosts of its group, its partners. For
-// example, a reinstalled host that sees 3 routes while its partner serves 200 is unfit, and must not take the virtual IP addresses.
+// This file decides whether an edge host is fit to serve, by comparing it with the other hosts of its group, its partners. For example, a
+// reinstalled host that sees 3 routes while its partner serves 200 is unfit, and must not take the virtual IP addresses.
 //
 // The Tracker has the latest report of each partner in t.partners. It keeps the facts about this host in t.memory, which survives a
-// restart. A host reads its routes from a main source, which is either a Kubernetes cluster (its home cluster) or folders of manifests.
+// restart.
 
 // establishedAfter is how long a new host must serve routes, if it has no other host to compare with, before it no longer counts as new.
 const establishedAfter = time.Minute
 
-// GroupCluster identifies the Kubernetes cluster that all gateway hosts of the group should read. It protects the group from a host with
-// the wrong kubeconfig. To "confirm" a cluster is to make it the GroupCluster. That happens when all hosts read it, or when the operator
+// GroupCluster identifies the Kubernetes cluster that all edge hosts of the group should read. It protects the group from a host with the
+// wrong kubeconfig. To "confirm" a cluster is to make it the GroupCluster. That happens when all hosts read it, or when the operator
 // chooses it. Every host stores the GroupCluster, and when hosts disagree, the value with the highest Number wins.
 type GroupCluster struct {
 	Identity string `json:"identity,omitempty"`
 	Number   uint64 `json:"number,omitempty"` // increases with each confirmation
-	// Home is the name that `headgate clusters home` had set as the main cluster at the time of the confirmation. When a second host applies
-	// the same command, it finds that name here, and does not confirm the cluster again.
+	// Home is the cluster's name, if the operator has made it the main ("home") cluster with `headgate clusters home`. Every host applies that
+	// command. The first one confirms the cluster, and the others see from this name that they need not confirm it again.
 	Home string `json:"home,omitempty"`
 }
 
@@ -69,10 +69,11 @@ func (t *Tracker) allReadOurCluster() bool {
 		}
 	}
 	if t.memory.GroupCluster.Identity == "" {
-		return agreeing > 0 // Asking for more could never succeed next to an older release, which reports no cluster.
+		return agreeing > 0 // Do not wait for all partners, because one that runs an older release never reports a cluster.
 	}
-	// The hosts that must agree include configured hosts that are down, and live hosts that are not configured. Right after a start, this host
-	// may not know all of them yet, so it also waits for the first Report (startupCheckDone).
+	// Every other host must agree. That includes configured hosts that are down (expectedMembers), and live hosts that are not configured
+	// (aliveMembers). Right after its start, this host may not know all of them yet. So it also waits until it has heard from a partner
+	// (startupCheckDone).
 	otherHosts := max(t.expectedMembers, len(t.aliveMembers))
 	return agreeing >= otherHosts && t.startupCheckDone
 }
@@ -81,6 +82,8 @@ func (t *Tracker) allReadOurCluster() bool {
 // received the routes of its group.
 func (t *Tracker) updateFitness(now time.Time) {
 	memory := &t.memory
+	// hasAppliedState is false after a restart, while memory.State is only the saved state. ChangingHome is set while the operator moves the
+	// group to another main cluster.
 	readsUnconfirmedCluster := t.hasAppliedState() && memory.State.Cluster != memory.GroupCluster.Identity
 	if readsUnconfirmedCluster && !t.observed.ChangingHome && t.allReadOurCluster() {
 		t.confirmCluster()
@@ -111,7 +114,7 @@ func (t *Tracker) findFault() Finding {
 		return Finding{}
 	}
 	for _, p := range t.partners {
-		if !t.isReference(p) {
+		if !t.isTrustworthy(p) {
 			continue
 		}
 		// For example, `headgate clusters` has changed the shares from 90:10 to 50:50, and only the partner has applied that.
@@ -126,8 +129,8 @@ func (t *Tracker) findFault() Finding {
 	return Finding{}
 }
 
-// isReference reports whether a partner's state is a valid standard for this host: the partner is alive, fit and on the group's cluster.
-func (t *Tracker) isReference(p *partner) bool {
+// isTrustworthy reports whether this host should measure itself against a partner: the partner is alive, fit and on the group's cluster.
+func (t *Tracker) isTrustworthy(p *partner) bool {
 	if !p.State.isKnown() || p.Unfit {
 		return false
 	}
@@ -143,7 +146,7 @@ func (t *Tracker) isReference(p *partner) bool {
 func (t *Tracker) lacksRoutesOf(p *partner) bool {
 	memory := &t.memory
 	switch {
-	case !isLessThanHalf(memory.PeakRoutes, p.State.Routes): // In all later cases, this host has never had half of the partner's routes.
+	case !isLessThanHalf(memory.PeakRoutes, p.State.Routes): // This host has had enough routes.
 		return false
 	case p.LossGuardActive: // The partner guards routes that may have vanished by mistake, and this host cannot serve them.
 		return true
@@ -154,7 +157,7 @@ func (t *Tracker) lacksRoutesOf(p *partner) bool {
 	}
 	// This host is new, and has less than half of the partner's routes. That is a fault, with one exception: both read the same cluster, and
 	// the partner's state is not current. The partner's extra routes may then have been deleted from that cluster.
-	canReadMainSource := p.FailingSources&MainSourceBit == 0
+	canReadMainSource := p.FailingSources&MainSourceBit == 0 // The main source is the partner's home cluster, or its manifest folders.
 	isCurrent := p.HasAppliedState && canReadMainSource
 	sameCluster := memory.State.Cluster != "" && memory.State.Cluster == p.State.Cluster
 	return isCurrent || !sameCluster
@@ -168,14 +171,14 @@ func (t *Tracker) hasRoutesOfGroup(now time.Time) bool {
 	}
 	compared := false
 	for _, p := range t.partners {
-		if !t.isReference(p) {
+		if !t.isTrustworthy(p) {
 			continue
 		}
 		if isLessThanHalf(t.memory.PeakRoutes, p.State.Routes) {
 			return false
 		}
-		// Matching a partner without routes proves little, because a host that has not reported yet may have the routes. So such a partner counts
-		// only once all live hosts have reported.
+		// A partner without routes proves little, because the routes may be on a host that has not reported yet. So such a partner counts only
+		// once every live host has reported, and is thus in t.partners.
 		if p.State.Routes > 0 || len(t.partners) >= len(t.aliveMembers) {
 			compared = true
 		}
@@ -194,11 +197,11 @@ func (t *Tracker) hasRoutesOfGroup(now time.Time) bool {
 func (t *Tracker) Accept(now time.Time) (Fault, error) {
 	memory := &t.memory
 	fault := t.unfitReason.Fault
-	// The loop finds the highest number of routes in the group. It also treats a partner that reads another cluster as the fault OtherCluster,
-	// even if this host has not been found unfit for that.
+	// Find the highest number of routes in the group. Also look for a partner that reads another cluster. Accept then treats that as the fault
+	// OtherCluster, even if this host has not been found unfit.
 	mostRoutes := memory.PeakRoutes
 	for _, p := range t.partners {
-		if !t.isReference(p) {
+		if !t.isTrustworthy(p) {
 			continue
 		}
 		mostRoutes = max(mostRoutes, p.State.Routes)

@@ -8,25 +8,22 @@ import (
 // maxMissed limits the missed changes that are recorded for one bucket while this host cannot read its cluster.
 const maxMissed = 32
 
-// partner holds the last Report of another gateway host, and how its state differs from this host's state.
-//
-// States are compared by bucket. Each Kubernetes object belongs to one of 256 buckets, and a bucket's "sum" is the checksum of its objects.
-// A "listing" is a complete re-read of the cluster, which proves that a host's state was current at that time. A host's AsOf is the last
-// time at which its state was known to be up to date. All times are durations on the clock that the hosts share.
-//
-// The partner's values are p.State, p.AsOf and p.ListedAt (the start of its last listing). The Tracker holds this host's values, in
-// t.memory.State, t.memory.AsOf and t.listedAt.
+// partner holds the last Report of another edge host, and how its state differs from this host's state. States are compared by bucket. Each
+// Kubernetes object belongs to one of 256 buckets, and a bucket's "sum" is the checksum of its objects.
 //
 // For example, both hosts have the sum A in a bucket. An Ingress is edited, and the partner reports the sum B. This host records B as a
-// missed change, and forgets it when its own sum becomes B. If that takes too long, it asks for a new listing.
+// missed change, and forgets it when its own sum becomes B. If that takes too long, this host reads all objects from the cluster again,
+// which is called a "listing".
 //
-// differences has every bucket whose sums differ, whichever host is behind. missedByBucket has only those in which this host is behind.
+// Points in time are durations on a clock that the hosts share.
 type partner struct {
+	// Report has the partner's State, and two times. AsOf is the last time at which that state was known to be up to date. ListedAt is when
+	// the partner began its last listing. This host's counterparts are t.memory.State, t.memory.AsOf and t.listedAt.
 	Report
 	name           string
 	previousSums   *Sums                  // the partner's sums at the previous comparison, which show what it has just changed
-	differences    map[int]difference     // by bucket
-	missedByBucket map[int][]missedChange // by bucket, with the oldest change first
+	differences    map[int]difference     // every bucket whose sums differ, whichever host is behind
+	missedByBucket map[int][]missedChange // only the buckets in which this host is behind, with the oldest change first
 }
 
 // difference is a bucket in which two hosts have different sums.
@@ -127,7 +124,9 @@ func (t *Tracker) stillMissedChanges(p *partner, bucket int) []missedChange {
 		listedSince := change.asOf <= t.listedAt // This host has re-read the cluster since the change.
 		// This host can also skip a change. Suppose that the partner reported B and then C, while this host went from A to C and on to D. This
 		// host never had B. But it had the partner's current sum, C, after the report of B arrived, so it has overtaken the partner.
-		hadPartnerSumUntil := t.formerSums[bucketSum{bucket: bucket, sum: theirs}] // 0 if this host did not have that sum recently
+		//
+		// formerSums tells until when this host had a sum. The result is 0 if it did not have that sum recently.
+		hadPartnerSumUntil := t.formerSums[bucketSum{bucket: bucket, sum: theirs}]
 		overtookPartner := hadPartnerSumUntil > change.receivedAt
 		if hasItsSum || listedSince || overtookPartner {
 			return missed[i+1:]
@@ -156,8 +155,9 @@ func (t *Tracker) partnerIsAhead(p *partner, bucket int) bool {
 	if p.AsOf > t.memory.AsOf {
 		return true
 	}
+	// Do not believe a partner that still reports the state that it saved before a restart, or that is itself behind some host.
 	if !p.HasAppliedState || p.HasMissedChanges {
-		return false // The partner still reports the state that it saved before a restart, or it is behind some host itself.
+		return false
 	}
 	// The partner's state is not more recent, but the partner is up to date as far as it knows. It still counts as ahead in two cases: its sum
 	// has just changed, or both states have the same time, so that either could be the newer one.
@@ -169,7 +169,7 @@ func (t *Tracker) hasMissedChanges() bool {
 }
 
 // completeUntil returns the time up to which this host has all changes. That is the moment just before the first missed change, or limit if
-// that is earlier. For example, a host whose watch delivers every change 20 s late is then seen to be 20 s behind.
+// that is earlier. For example, if limit is 100 s, and this host lacks a change that a partner had at 80 s, the result is just under 80 s.
 func (t *Tracker) completeUntil(limit time.Duration) time.Duration {
 	for _, p := range t.partners {
 		for _, missed := range p.missedByBucket {
@@ -182,7 +182,7 @@ func (t *Tracker) completeUntil(limit time.Duration) time.Duration {
 // longestWaitFor returns how long this host has been waiting for a change that a partner has.
 func (t *Tracker) longestWaitFor(p *partner, now time.Duration) (longest time.Duration) {
 	for _, missed := range p.missedByBucket {
-		waitingSince := max(missed[0].receivedAt, t.lastBusyAt) // A delay does not count while the daemon is busy applying a state.
+		waitingSince := max(missed[0].receivedAt, t.lastBusyAt) // Count only the time since the daemon was last busy applying a state.
 		longest = max(longest, now-waitingSince)
 	}
 	return longest

@@ -8,20 +8,22 @@ import (
 	"headgate/internal/retry"
 )
 
-// Each gateway host watches Kubernetes by itself, so a host with a broken watch can serve outdated routes without noticing. To detect that,
+// Each edge host watches Kubernetes by itself, so a host with a broken watch can serve outdated routes without noticing. To detect that,
 // the hosts of a group exchange checksums of the objects that they serve (their "state"), and each host's Tracker compares them. For
 // example, host A reports an edited Ingress that host B has not seen. After 3 s, B reads all objects again, which is called a "listing". If
 // B still lacks the change after 6 s, it counts as stale, and the VIP process can move B's addresses to A.
 //
 // Checksums only show that two states differ, and not which is newer. So each host also keeps AsOf, the last time at which its state was
-// known to be up to date. Three events advance AsOf: a listing, the arrival of a change, and a report from another host that has a later
-// AsOf and no change that this host lacks.
+// known to be up to date. AsOf advances in three cases:
+//   - The host completes a listing.
+//   - A change arrives, which shows that the watch works.
+//   - Another host reports a later AsOf, and this host already has all of that host's changes.
 
 const (
 	// relistAfter is how long a difference from another host may last before this host makes a new listing.
 	relistAfter = 3 * time.Second
-	// staleAfter is how long the host may miss a change before it counts as stale. The VIP process moves the host's addresses 5 s later, which
-	// is 11 s after the change. The listing begins 3 s after the change, so it has 8 s to finish and prevent the move.
+	// staleAfter is how long the host may miss a change before it counts as stale. Counted from the change, the listing begins at 3 s, the
+	// host is stale at 6 s, and the VIP process moves its addresses at 11 s. So the listing has 8 s to finish and prevent the move.
 	staleAfter = 6 * time.Second
 	// The pause between two listings doubles from firstListingPause to maxListingPause, because a listing is expensive for the API server.
 	firstListingPause = 30 * time.Second
@@ -122,7 +124,7 @@ type Report struct {
 	HasMissedChanges bool `json:"waiting,omitempty"` // another host has a change that this host lacks
 }
 
-// Tracker compares this host's state with the states of the other gateway hosts, its partners. It determines how recent the state is,
+// Tracker compares this host's state with the states of the other edge hosts, its partners. It determines how recent the state is,
 // and whether the host is unfit to serve, for example because it reads the wrong cluster. It is not safe for concurrent use.
 //
 // Points in time of the type time.Duration are on the group's clock. That clock advances with each host's monotonic clock, and jumps
@@ -234,8 +236,8 @@ func (t *Tracker) setState(clock time.Duration, next State) (changed bool) {
 	if next.Cluster != old.Cluster {
 		t.clusterHash = crc32.ChecksumIEEE([]byte(next.Cluster))
 	}
-	// If the operator has just chosen a new home cluster, record it as the cluster that all hosts should read. GroupCluster.Home already has
-	// its name if another host has applied the same command first, and it must not be recorded twice.
+	// If the operator has just chosen a new home cluster, record it as the cluster that all hosts should read (GroupCluster). Every host
+	// applies that command, but only the first may record it. The others find its name in GroupCluster.Home already.
 	if next.Home != "" && next.Home != old.Home && next.Home != t.memory.GroupCluster.Home {
 		t.confirmCluster()
 	}
@@ -387,7 +389,8 @@ func (t *Tracker) StartListing(now time.Time) bool {
 	if now.Before(t.nextListing) || !t.needsListing(t.Clock(now)) {
 		return false
 	}
-	// Reset the backoff if no listing was needed for a while. For example, after a pause of 60 s, reset it once another 60 s have passed.
+	// Reset the backoff after a quiet period. For example, if the last pause was 60 s, and it ended more than 60 s ago, start again with
+	// firstListingPause.
 	if now.Sub(t.nextListing) > t.listingPause {
 		t.listingPause = 0
 	}

@@ -22,7 +22,8 @@ func Kind() filter.Kind {
 		Prototype: Filter{},              // identifies the Go type
 		Access:    filter.NeverRestricts, // the filter is not an access check
 		Module:    "mirror.handler",      // the Lua module that runs the filter
-		// If another route uses this route as its authentication server, the proxy may skip the mirror for those calls.
+		// A route with a mirror may lead to an authentication server. The proxy may then call that server's backend directly, without mirroring
+		// the call.
 		SkippableInAuthCalls: true,
 		Annotations:          declareAnnotations(),
 		Ingress:              fromIngress,
@@ -74,7 +75,7 @@ func (f Filter) ReadsBody() bool { return f.IncludesBody }
 // example, with "mirror to A, set a header, mirror to B", only B gets the header.
 func (f Filter) MergeAfter(before []model.Filter) filter.Filter {
 	earlier, _ := model.FilterOf[Filter](before) // an empty Filter if f is the rule's first mirror
-	copies := slices.Clip(earlier.Copies)
+	copies := slices.Clip(earlier.Copies)        // Clip makes append copy the list, so that the earlier filter stays unchanged.
 	for _, c := range f.Copies {
 		c.ApplyEarlierFilters(before)
 		copies = append(copies, c)
@@ -86,7 +87,7 @@ func (f Filter) MergeAfter(before []model.Filter) filter.Filter {
 // Resolve looks up the mirrors' backends. It never fails: an unusable mirror is omitted, and the route is still served.
 func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	f.Namespace = env.Claim.Meta.Namespace
-	// A filter has either a URL or Copies. So if the URL is unusable, resolveCopies finds nothing either.
+	// A filter has either a URL (from an Ingress) or Copies (from Gateway API), so at most one of the next two branches can succeed.
 	if f.URL != nil && f.resolveURL(env) {
 		return f, nil
 	}
@@ -171,6 +172,7 @@ func fromRule(r *filter.Rule, m *gatewayv1.HTTPRequestMirrorFilter) {
 		r.Refuse(wholeFilter, "the share of mirrored requests is invalid; write either percent, from 0 to 100, or a fraction from 0 to 1")
 	}
 	backendCall := call.FromRule(r, m.BackendRef)
+	// Invalid holds the reason if the backend is unusable. A mirror with such a backend, or with a share of 0, is left out.
 	if backendCall.Callee.Backend.Invalid == "" && numerator > 0 {
 		mirrored := Copy{Call: backendCall, Fraction: [2]int32{numerator, denominator}}
 		r.Add(Filter{IncludesBody: true, Copies: []Copy{mirrored}})
