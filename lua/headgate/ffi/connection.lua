@@ -91,11 +91,10 @@ end
 --
 -- With read-ahead, OpenSSL takes all available bytes from the socket. nginx expects that, but it breaks TLS passthrough, which needs the
 -- bytes after the ClientHello to stay in the socket. So a connection must start without read-ahead, and get it only here.
--- defer_read_ahead() makes both settings: it turns read-ahead off for the listener's future connections, and on for this one.
 function _M.enable_read_ahead()
     local ssl_object = handshake.current()
     if ssl_object then
-        handshake.defer_read_ahead(ssl_object)
+        handshake.defer_read_ahead(ssl_object) -- on for this connection, but off at the start of the listener's future ones
     end
 end
 
@@ -200,7 +199,8 @@ end
 function _M.closed()
     if not layout_matches.connection then
         return false
-    elseif layout_matches.upstream and client_has_left(current_connection()) then -- the check "upstream" covers the structs that this reads
+    -- client_has_left reads nginx's event structs, which are verified as part of the group "upstream".
+    elseif layout_matches.upstream and client_has_left(current_connection()) then
         return true -- nginx has already noticed the close
     end
     -- nginx has not noticed a close, so ask the kernel, without waiting.

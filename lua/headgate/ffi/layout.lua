@@ -31,6 +31,7 @@ void ngx_http_file_cache_create_key(void *request);
 intptr_t ngx_http_file_cache_set_header(void *request, void *buffer);
 ]])
 
+-- The types named headgate_* are our declarations of nginx's structures. For example, headgate_request stands for ngx_http_request_t.
 local REQUEST, EVENT = ffi.typeof("headgate_request *"), ffi.typeof("headgate_event *")
 local CACHE_ENTRY, CACHE_FILE_HEADER = ffi.typeof("headgate_cache_entry *"), ffi.typeof("headgate_cache_head *")
 local WORDS = ffi.typeof("void **") -- views memory as an array of pointer-sized words
@@ -103,8 +104,8 @@ local function check_connection(r)
     if c == nil or c.data ~= r or c.fd ~= -1 then
         return false
     end
-    -- The connection must use the request's memory pool. We declare the request's fields in the order cache, upstream, states, pool. An
-    -- nginx that is built without the cache lacks the first of them, so its pool is one word earlier, where we declare r.states.
+    -- The connection must use the request's memory pool. If nginx is built without the cache, the request has one field less, and all later
+    -- fields move up by a word. The pool is then found in the field that we declare just before it, r.states.
     local pool_if_built_without_cache = r.states
     local shares_pool = c.pool == r.pool or c.pool == pool_if_built_without_cache
     if c.pool == nil or not shares_pool then
@@ -229,7 +230,7 @@ end
 
 --- Find out by how much the later fields of nginx's cycle are shifted (see CYCLE_SHIFTS). These fields include the table of all
 -- connections. Store the shift and the size of that table in _M.table_shape.
--- @return a pointer through which those fields can be read; nil if no shift fits
+-- @return a shifted pointer to the cycle, through which those fields can be read; nil if no shift fits
 -- @treturn number the slot (index) of the connection c in the table
 local function measure_cycle(c)
     for _, shift in ipairs(CYCLE_SHIFTS) do
@@ -258,7 +259,7 @@ local function check_h2c(r)
         return false
     end
     local shifted_cycle = measure_cycle(r.connection)
-    if shifted_cycle ~= cycle then -- the shift is not 0
+    if shifted_cycle ~= cycle then -- Either no shift fits, or one other than 0 does.
         return false
     end
     -- Let nginx create a pool and an empty buffer, and check their fields.
@@ -322,7 +323,7 @@ end
 
 -- Check the structures that are needed to send several WWW-Authenticate headers (challenges) in one response.
 local function check_challenges(r)
-    local verified_request = fits.connection and r -- false if the request's fields are not safe to read
+    local verified_request = fits.connection and r -- If the request's fields are not safe to read, challenges.check must get false.
     return challenges.check(verified_request)
 end
 

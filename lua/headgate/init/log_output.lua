@@ -2,9 +2,9 @@
 -- freeze a worker with all of its clients. This module therefore makes nginx write to a queue, which is a file in memory. A timer forwards
 -- the lines from the queue to the real log. If the reader of that log is too slow, lines are dropped and counted.
 --
--- error_log.lua implements the queues, for access logs too. queue:drain() passes the file's new lines to the queue's `write` function.
+-- queue:drain() passes the file's new lines to the `write` function with which the queue was created.
 local descriptors = require "headgate.ffi.descriptors"
-local queues = require "headgate.init.error_log"
+local queues = require "headgate.init.error_log" -- despite its name, it implements the queues of all logs
 
 local _M = {}
 
@@ -62,9 +62,9 @@ end
 --   1. descriptors.divert(5) duplicates the pipe, say as descriptor 20, and makes descriptor 5 refer to a new queue file.
 --   2. nginx keeps writing to descriptor 5, which now never blocks. A timer copies the lines from the queue to descriptor 20.
 --   3. The timer ends when the worker exits, or when nginx reopens its logs and thereby closes descriptor 5.
--- @tparam table skipped_fds the set of file descriptors that are log pipes, but must not get a queue. It has two kinds of members:
---   - a log whose timer is scheduled but has not yet run (5 in the example), which would otherwise get two queues
---   - the duplicate of a diverted log (20 in the example), which is where the timer writes
+-- @tparam table skipped_fds a set of descriptors that look like log pipes, but must not get a queue:
+--   - Descriptor 5 is in the set until its timer starts, so that a second call does not give it another queue.
+--   - Descriptor 20 is in the set while the timer writes to it.
 local function divert_log_pipes(deps, skipped_fds)
     local ngx = deps.ngx
 

@@ -6,8 +6,8 @@ local KEY_PREFIX = "connections/"
 -- A "user" is a Service or a client that holds connections. Finding the users takes a census, which is an expensive scan of all
 -- connections. So a worker lists the largest users only when this fraction of its connections is busy.
 local LIST_USERS_THRESHOLD = 0.5
--- With HTTP/3, a worker takes a census at this much lower fraction. nginx counts the streams of idle HTTP/3 clients as busy connections, so
--- the published number would be too high. Only a census can find these streams, so that they can be subtracted.
+-- With HTTP/3, a worker already takes a census at this much lower fraction, to correct its number of busy connections. nginx counts the
+-- streams of idle HTTP/3 clients as busy, and only a census can find them.
 local HTTP3_CENSUS_THRESHOLD = 0.02
 local CENSUS_MAX_AGE = 5 -- seconds
 local MAX_USERS = 3
@@ -28,8 +28,8 @@ local function largest_users(census)
             add("client " .. usage.dominant_client, usage.clients[usage.dominant_client])
         end
     end
-    -- Some connections count towards no Service, because they have no admitted request yet. If one client IP has too many slow ones, their
-    -- number is in census.slow_clients. The list census.incomplete has the rest.
+    -- Two groups of slow connections count towards no Service. census.slow_clients has the number for each client IP that has too many of
+    -- them. census.incomplete lists those of other clients whose request has not been admitted yet, for example during the TLS handshake.
     for ip, used in pairs(census.slow_clients) do
         add("client " .. ip, used)
     end

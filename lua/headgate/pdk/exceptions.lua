@@ -124,10 +124,11 @@ end
 
 --- Report whether a request matches an exception's method, host and client IP.
 local function matches_apart_from_path(exception, r)
-    -- An exception may be limited to some client IPs, as in { from = { addresses = ..., methods = { "GET" } } }. Its methods are then
-    -- inside `from`. Any other exception has them at its top level.
-    local client_limit = exception.from
-    local methods = (client_limit or exception).methods
+    -- An exception has one of two forms, which keep the methods in different places:
+    --   { methods = { "GET" } }                                 for all clients
+    --   { from = { addresses = name, methods = { "GET" } } }    only for the client IPs in the named address list
+    local from_clients = exception.from
+    local methods = (from_clients or exception).methods
     if methods and not matches_method(methods, r) then
         return false
     end
@@ -135,7 +136,7 @@ local function matches_apart_from_path(exception, r)
         return false
     end
     -- r:client_in returns nil if the address list is missing. Nobody is exempt then.
-    return not client_limit or r:client_in(client_limit.addresses) == true
+    return not from_clients or r:client_in(from_clients.addresses) == true
 end
 _M.matches_apart_from_path = matches_apart_from_path
 
@@ -154,9 +155,9 @@ local function is_exempt_path(check, r, path)
 end
 _M.is_exempt_path = is_exempt_path
 
---- Report whether a backend path is protected, which means that it can also be reached by a request that must pass the check. For example,
--- a request for /admin must pass the check, and reaches the backend path /admin. That backend path is therefore protected. If a rewrite
--- turns the exempt path /public/admin into /admin too, requests for /public/admin lose their exemption.
+--- Report whether a backend path is "protected": some request that must pass the check leads to it. For example, requests for /admin need a
+-- login, and reach the backend path /admin. If a rewrite turns the exempt path /public/admin into /admin too, it would bypass that login.
+-- So requests for /public/admin then lose their exemption.
 function _M.is_protected_backend_path(check, r, upstream, backend_path)
     -- A backend path that is itself on the `except` list never counts as protected.
     if is_exempt_path(check, r, backend_path) then
@@ -168,7 +169,7 @@ function _M.is_protected_backend_path(check, r, upstream, backend_path)
         return true -- fail closed
     end
     for _, path in ipairs(interpretations) do
-        -- Undo the rewrites: each `source` is a request path that some route with this policy turns into this backend path on this Service.
+        -- Find the request paths that lead to this backend path, on any route with the same policy and Service. All of them must be exempt.
         for _, source in ipairs(reverse_routing.sources(hosts, check.policy, upstream, path)) do
             if not is_exempt_path(check, r, source.path) then
                 return true
@@ -178,15 +179,17 @@ function _M.is_protected_backend_path(check, r, upstream, backend_path)
     return false
 end
 
---- Report whether the rewrite only replaces a prefix, and keeps the part of the path that makes the request exempt. Such a request stays
--- exempt, even if a protected route leads to the same backend path.
--- Take "except: /api/healthz". A rewrite that strips "/api" keeps the exempt part: exempt requests reach only /healthz on the backend, as
--- the author intended. A rewrite that strips "/api/healthz" does not keep it: /api/healthz/admin would reach /admin.
+--- Report whether the route's rewrite keeps the part of the path that makes the request exempt. Such a request stays exempt, even if a
+-- protected route leads to the same backend path. For example, with "except: /api/healthz":
+--   - A rewrite that strips "/api" keeps the exempt part. Exempt requests reach only /healthz on the backend, as the author intended.
+--   - A rewrite that strips "/api/healthz" does not keep it. /api/healthz/admin would reach /admin.
 local function keeps_exempt_part(check, r, upstream, backend_path)
     local path = tostring(r.path)
-    -- Undo the rewrites: each `source` has a request path that leads to backend_path, and the prefix of it that its route replaces.
+    -- Each `source` is a request path that leads to backend_path, with the prefix that its route replaces. For the first rewrite above, it
+    -- is { path = "/api/healthz", prefix = "/api" }.
     for _, source in ipairs(reverse_routing.sources(r:hosts(), check.policy, upstream, backend_path)) do
-        -- Find the source that is this very request. If its replaced prefix, such as "/api", is not exempt, the exempt part comes after it.
+        -- Look for this request's own path. If the replaced prefix is not exempt by itself, the exempt part must be in the rest, which is
+        -- kept.
         if source.path == path and not is_exempt_path(check, r, source.prefix) then
             return not readings.has_parent_segment(backend_path)
         end
@@ -196,7 +199,8 @@ end
 
 --- Return the decoded path that the backend will receive.
 -- @treturn string
--- @treturn boolean|nil true if the path comes from a rewrite that reverse_routing can undo: the rewrite filter or rewrite-target
+-- @treturn boolean|nil true if the path comes from the rewrite filter or from rewrite-target. Only these two rewrites are invertible, which
+-- means that reverse_routing can find the request paths that lead to a backend path.
 function _M.planned_backend_path(r)
     local route = r.route
     -- Another filter may plan to change the path later. It then announces the new URI through its hook `target`. route.plan has the hooks
@@ -219,8 +223,8 @@ end
 local function is_exempt_after_rewrite(check, r)
     local backend_path, is_invertible = _M.planned_backend_path(r)
     if not is_invertible then
-        -- Either nothing rewrites the path, which is fine, or the rewrite cannot be undone. We then cannot tell which other requests lead
-        -- to the new path, so that path must be on the `except` list itself.
+        -- If nothing changes the path, the request stays exempt. Otherwise, we cannot tell which other requests lead to the new path, so
+        -- that path must be on the `except` list itself.
         return r.path == backend_path or is_exempt_path(check, r, backend_path)
     end
     -- The request loses its exemption if it reaches a protected path on any upstream of the route, unless the rewrite keeps the exempt

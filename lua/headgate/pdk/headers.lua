@@ -52,19 +52,18 @@ function _M.add_to_key(r, name)
     end
 end
 
---- Remove the look-alikes of the header `key`, whose name is in lower case. This is separate from replace(), because LuaJIT cannot compile
--- a function that creates a closure.
+--- Remove the look-alikes of a header that a filter has just set. `key` is its name in lower case. This code is not part of replace(),
+-- because it creates a closure, which would keep LuaJIT from compiling replace().
 local function clear_lookalikes(r, key)
-    local changed = r.changed_headers or {}
-    r.changed_headers = changed
-    -- `changed` is the set of headers that filters have set. They are not removed as look-alikes, because a route may set both X-Tenant and
-    -- X_Tenant on purpose.
-    changed[key] = true
-    -- The callback is called for each header whose name is not normalized, for example with "x-tenant" and "x_tenant". It returns true to
-    -- remove that header.
+    -- Remember every header that a filter has set. Such a header is never removed as a look-alike, because a route may set both X-Tenant
+    -- and X_Tenant on purpose.
+    local set_by_filters = r.changed_headers or {}
+    r.changed_headers = set_by_filters
+    set_by_filters[key] = true
     local wanted = forwarding.dashed(key)
+    -- For a request header such as X_Tenant, the callback gets "x-tenant" and "x_tenant". It returns true to remove that header.
     forwarding.clear_lookalikes(ngx.req, function(normalized_name, actual_name)
-        return normalized_name == wanted and not changed[actual_name]
+        return normalized_name == wanted and not set_by_filters[actual_name]
     end)
 end
 
@@ -107,11 +106,10 @@ function _M.change(r, action, name, value)
     end
 end
 
---- Apply the first n of the route's request header edits, each a list {action, name, value}. This function can be called several times with
--- a growing n. For example, a mirror filter needs only the edits that come before it, and the remaining edits are applied afterwards.
--- Despite its name, r.request_headers is a number: how many edits are already applied. The edits are in the settings of the route's filter
--- "request_headers".
+--- Apply the route's edits of request headers, such as { "set", "X-Tenant", "a" }, up to edit number n. Edits that an earlier call has
+-- applied are skipped. For example, a mirror filter applies only the edits that come before it, and a later call applies the rest.
 function _M.apply(r, n)
+    -- r.request_headers is the number of the last edit that was applied. route.steps holds the settings of the route's filters, by name.
     for i = (r.request_headers or 0) + 1, n do
         local edit = r.route.steps.request_headers.edits[i]
         local action, name, value = edit[1], edit[2], edit[3]

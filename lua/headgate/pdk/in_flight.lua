@@ -3,14 +3,13 @@
 -- A worker that is killed cannot decrement its counts. So each key includes an epoch number, which changes when a worker dies with
 -- requests in flight. The remaining workers then count their open requests again under the new keys.
 --
--- Two kinds of shared memory are involved. A `store` works like an nginx shared dict, and has the count of each client. `counters` has
--- the total of each worker, which is only needed to notice that a worker has died with requests in flight.
+-- The count of each client is in a `store`, which works like an nginx shared dict. In addition, each worker publishes its total in
+-- `counters`. That total serves only to notice that the worker has died with requests in flight.
 local _M = {}
 local mt = { __index = _M }
 
 local DEFAULT_COUNTER_NAME = "in flight"
--- Each worker publishes its total in one shared counter, `self.cell`. A counter expires if nobody looks it up, so it is looked up again at
--- this interval.
+-- A shared counter expires if nobody looks it up, so the counter for the totals is looked up again at this interval.
 local RENEW_SECONDS = 60
 
 --- Create a limiter. Call enter() when a request begins, and leave() when it ends.
@@ -32,8 +31,8 @@ end
 -- Remember the store and key under which the current request is counted, and add `change` to this worker's total.
 -- To forget the request, pass nil for the store and the key, and a change of -1.
 local function track_request(self, store, key, change)
-    -- The lookup may return another counter. So do it only while this worker's total is 0, when no count would be left behind in the old
-    -- one.
+    -- self.cell is the shared counter for the totals. A new lookup may return a different counter, and this worker's total would then be
+    -- left behind in the old one. So look it up only while that total is 0.
     if self.count == 0 and self.now() >= self.renew_at then
         self.cell = self.counters:find(self.name)
         self.renew_at = self.now() + RENEW_SECONDS
@@ -62,7 +61,8 @@ end
 --- Decrement a client's count, but not below zero.
 local function release(self, store, key)
     key = key .. self.epoch
-    -- If the store was full when a new epoch began, this request was not counted again. The count may then be missing or too low.
+    -- The count may be missing or too low: if the store was full when a new epoch began, this request could not be counted under its new
+    -- key.
     local remaining = store:incr(key, -1)
     if remaining and remaining < 0 then
         store:incr(key, 1)

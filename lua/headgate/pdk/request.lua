@@ -46,17 +46,17 @@ local function add_read_methods(request, deps)
         return name .. (sent_host:match(":%d+$") or "")
     end
 
-    -- Return the first value of a header (named in lower case), and how often it was sent.
+    -- Return the first value of a header (named in lower case), and how often it was sent. Call it as r:header(name). Methods that do not
+    -- need `self` take `_` in its place.
     function request.header(_, name)
         return deps.find_header(name)
     end
 
     -- Report whether the request body is passed to the backend without buffering.
     function request:streams()
-        -- Buffering is a setting of the nginx location, so the body is streamed in two cases:
-        --   - The router has sent this upload to a variant of the route's location that does not buffer, for example because the disk is
-        --     full. self.location_copy then names that variant.
-        --   - The route's own location, which route.profile names, never buffers.
+        -- In nginx, buffering is a setting of the location that proxies the request. route.profile names that location, and
+        -- config.streaming is the set of those that never buffer. The router can also send a single upload to a non-buffering copy of the
+        -- location, for example because the disk is full. It then sets self.location_copy.
         return self.location_copy ~= nil or deps.config.streaming[self.route.profile]
     end
 
@@ -117,8 +117,7 @@ local function add_read_methods(request, deps)
     function request:exempt(check)
         if not check.except then
             return false
-        elseif not self.step then
-            -- self.step says how far the access checks have got. They have not started yet, so search the `except` list now.
+        elseif not self.step then -- the access checks have not started yet, so search the `except` list now
             return exceptions.find(check, self) ~= nil
         end
         -- Before it starts the checks, route/access.lua stores the matching exceptions in self.exemptions, by policy.
@@ -127,9 +126,10 @@ local function add_read_methods(request, deps)
 
     --- Return the client's verified claims, such as those of a JWT, for the policy check.policy. Return nil if there are none.
     function request:claims_of(check)
-        -- The authenticate filter stores the claims in the request, under the name of the policy that has verified them.
-        -- route.claims_from maps each policy to that name. A policy with its own `authenticate` block maps to itself. A policy without
-        -- one can map to another: with claims_from = { ["shop/admins"] = "shop/login" }, "shop/admins" gets self["shop/login"].
+        -- The authenticate filter stores the claims in the request, under the name of the policy that has verified them. That may be
+        -- another policy than check.policy. For example, the Gateway's policy "shop/login" authenticates the client, and the route's policy
+        -- "shop/admins" only has `allow` rules. Then route.claims_from["shop/admins"] is "shop/login", and the claims are in
+        -- self["shop/login"].
         local verifier_by_policy = self.route.claims_from
         return verifier_by_policy and self[verifier_by_policy[check.policy]]
     end
@@ -160,11 +160,11 @@ local function add_read_methods(request, deps)
         return nil
     end
 
-    -- Return the route and the regex captures for another path on the same host. Return nothing if no route matches, or if the path is
-    -- closed. router:closing() reports the latter: the path belongs to another rule that protects it, so the matching route must not serve
-    -- it.
+    -- Return the route and the regex captures for another path on the same host, or nothing if no route may serve that path.
     function request:find_route(path)
         local route, captures = deps.router:match(self.host, path)
+        -- router:closing() objects if another rule protects the path. For example, a public route for "/" must not serve /admin if the rule
+        -- for /admin has a login.
         if route and not deps.router:closing(route, path) then
             return route, captures
         end
@@ -176,8 +176,8 @@ local function add_read_methods(request, deps)
         return deps.router:chain(self.host)
     end
 
-    -- Some filters respond to certain paths themselves. For example, "authenticate" serves the callback of a login.
-    -- Return the routes of this request's hosts on which the named filter has such paths.
+    -- Return the routes on which the named filter serves some paths itself, such as the routes on which "authenticate" has a login
+    -- callback. The search covers all hosts that hosts() returns.
     function request:routes_with_paths(filter)
         local routes = {}
         local hosts = self:hosts()
@@ -259,8 +259,8 @@ local function add_modify_methods(request, deps)
 
     --- Call change(), which edits response headers, after the header hooks of all filters, so that no filter can undo it.
     -- In two cases no header hook will run, and change() is called at once:
-    --   - The route has no plan, because a filter responds to this path itself, as for the callback of a login.
-    --   - plan.early is set: the route's filters run while the request is routed, a fast path that skips the hooks for the response.
+    --   - A filter serves this path itself, such as the callback of a login. The route of such a path has no plan.
+    --   - The route's filters run on the router's fast path (plan.early), which skips all hooks for the response.
     function request:after_filters(change)
         local plan = self.route.plan
         if not plan or plan.early then
@@ -329,7 +329,7 @@ local function add_response_methods(request, deps)
     -- Route the request again with a new path. `carried` is any data that the filter wants to keep, and the restarted request
     -- has it as r.carried. Return false if access control forbids the restart.
     function request:restart(path, carried)
-        local may_leave_route = self.runner.leave(self, carried)
+        local may_leave_route = self.runner.leave(self, carried) -- if allowed, ends this route's filters and saves `carried`
         if not may_leave_route then
             return false
         end
@@ -347,17 +347,17 @@ local function add_response_methods(request, deps)
         return hook and hook(self)
     end
 
-    -- In an error hook, fetch the response from the upstream destination.id, at the path destination.target.
-    -- Return false if access control forbids that.
+    -- In an error hook, let another upstream send the error page. Return false if access control forbids that. An example of `destination`:
+    --   { id = "shop/errors/80", target = "/404.html" }
     function request:divert(destination)
         return self.runner.divert(self, destination)
     end
 
-    --- Decide whether a filter may send an HTTP request of its own, which the table `call` describes. The result is stored in
-    -- call.permitted, and pdk.call sends only permitted calls. So a filter cannot carry the client's request past access control. The
-    -- purpose is one of:
+    --- Ask access control whether a filter may send an HTTP request of its own. `call` is the table that describes that request. The answer
+    -- is returned, and also stored in call.permitted, without which pdk.call refuses to send it. So a filter cannot carry the client's
+    -- request past access control. `purpose` is one of:
     --   "check"        a question to an authentication server
-    --   "copy"         a mirrored copy of the client's request; only this needs a destination, as for divert()
+    --   "copy"         a mirrored copy of the client's request. Only this purpose needs `destination`, a table as for divert().
     --   "own_request"  a request that the filter makes for itself, for example to an identity provider
     function request:permit(call, purpose, destination)
         call.permitted = self.runner.permits(self, purpose, destination)

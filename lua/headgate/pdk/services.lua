@@ -30,8 +30,8 @@ function _M.new_stores(ngx, counters)
         hash = new_signer(ngx), wall_clock = ngx.now,
         -- `previous` is the dict of release 0.3, whose entries are taken over after an upgrade.
         previous = shared.headgate_limits,
-        -- A worker that crashes never decrements its counts of active requests, so these counts stay too high. losses() returns a number
-        -- that changes after each crash. A store that holds such counts then starts from zero.
+        -- A worker that crashes never decrements its counts of active requests, so they would stay too high. This function's result changes
+        -- after such a crash, which tells the stores with these counts to start from zero.
         lost_workers = function() return counters:losses() end,
         -- Creates the metric for entries that a full store has evicted or refused.
         overflow_counter = function(kind, namespace)
@@ -68,7 +68,8 @@ function _M.new(deps)
     -- function(name) reports whether a header name is reserved for the gateway, such as x-forwarded-for.
     pdk.reserved = forwarding.reserved(config.forwarding or {})
 
-    -- calls_socket is the address of an internal nginx server, through which the client sends some of its requests.
+    -- The HTTP client cannot speak HTTP/2 or verify a custom CA itself. It sends such requests through an internal nginx server, which
+    -- listens on config.calls_socket.
     local send = deps.send
         or http_client.new({ tcp = ngx.socket.tcp, now = deps.now, socket = config.calls_socket })
 
@@ -95,18 +96,19 @@ function _M.new(deps)
         deps.report.failing_tasks = failures
     end
 
-    -- Give access to the "settings": named configuration objects that the daemon sends once, and to which many routes can refer. The result
-    -- has the method get(name, r.stamp). It decodes the named object, converts it with build(decoded), and caches the converted value.
+    -- Return a cache of "settings", which are named objects that the daemon pushes once, and to which many routes can refer.
+    -- cache:get(name, r.stamp) decodes the named object, and returns build(decoded).
     function pdk.setting(build)
         return deps.state:kind("setting", build)
     end
 
-    -- Return a key-value store that all workers share, such as pdk.store("rates", "shop") for the namespace shop.
+    -- Return a key-value store that all workers share. For example, pdk.store("rates", "shop") holds the rate limit counts of the namespace
+    -- shop.
     function pdk.store(kind, namespace)
         return deps.stores:open(kind, namespace)
     end
 
-    -- Create a limiter of concurrent requests. place() returns the key that identifies the current request.
+    -- Create a limiter of concurrent requests. It tells requests apart by the key that deps.handover.place() returns.
     function pdk.in_flight(name)
         return in_flight.new({
             counters = deps.counters, place = deps.handover.place, now = deps.now, name = name,

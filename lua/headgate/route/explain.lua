@@ -18,7 +18,8 @@ local function find_rule(host, route)
     elseif route.rest then
         return "rest", ""
     end
-    -- Most paths are indexed in host.paths. The paths over which a regex may win are in a second, optional index of the same form.
+    -- Most paths are indexed in host.paths. A path that can lose against a more specific regex, as /api does against "/api/v[12]", is in a
+    -- second index of the same form, which may be nil.
     local paths_competing_with_regexes = host.paths.outrankable
     for _, paths in ipairs({ host.paths, paths_competing_with_regexes }) do
         for _, kind in ipairs({ "exact", "prefix" }) do
@@ -50,8 +51,9 @@ local function describe(host, route, request_path)
     end
     return {
         type = kind, path = path, source = route.source,
-        protected = route.protected, -- the route stands for a rejection; see router.closing below
-        unavailable = route.unavailable == true or nil, -- true if the route rejects all requests; any other value is omitted
+        protected = route.protected, -- true if the request is rejected because another rule protects its path
+        -- route.unavailable is true if the route rejects all requests. A working route may have a string there, which is not reported.
+        unavailable = route.unavailable == true or nil,
         maxBody = route.maxBody,
         policy = route.policy, -- the timeouts and the number of tries
         profile = route.profile, -- the nginx location that proxies the request
@@ -115,9 +117,8 @@ function _M.watch(deps)
         return route
     end
 
-    -- Test the route's deny prefixes, which the router calls closings. A deny prefix is a path that the route must not serve, because
-    -- another rule protects it. For example, a public route for "/" must not serve /admin, whose rule has a login. If one matches, the
-    -- router returns a substitute route that rejects the request.
+    -- Test whether the path is closed to this route, because another rule protects it. For example, a public route for "/" must not serve
+    -- /admin, whose rule has a login. In that case, the router returns a substitute route that rejects the request.
     function router.closing(_, route, path)
         local rejecting_route = deps.router:closing(route, path)
         if rejecting_route then

@@ -10,7 +10,7 @@
 --   report           reports a regex that does not compile
 --   restart_regexes  resets the request's time budget for regexes
 --   rules            rules:get("global", stamp) returns the result of build(), or nil before the first push
---   router           finds the host and the route of a request. It is the detailed router, whose routes keep fields such as `source`.
+--   router           finds the host and the route of a request. This router keeps route.source, which the default router drops.
 local address_list = require "headgate.http.address_list"
 local explain = require "headgate.route.explain"
 local forwarding = require "headgate.http.forwarding"
@@ -46,9 +46,9 @@ local function parse_patterns(list)
     return patterns
 end
 
--- The variables for template.compile(), which expands header values such as "${host}". It takes a table that maps a variable's name to a
--- reader function. This table returns a reader for any name, so NGINX_VARIABLES.host reads $host. The reader's argument is deps.get, which
--- header_filter passes in when it calls expand_value(get).
+-- A header's value may contain nginx variables, as in "${host}". template.compile() needs a table with a reader function for each variable.
+-- This table makes up a reader for any name: NGINX_VARIABLES.host(get) returns get("host"). header_filter supplies `get` when it expands
+-- the value.
 local NGINX_VARIABLES = setmetatable({}, { __index = function(_, name)
     return function(get) return get(name) or "" end
 end })
@@ -79,7 +79,8 @@ local function with_request_rules(handler, deps, on_blocked)
     local ngx, get = deps.ngx, deps.get
 
     --- Test an nginx variable, such as "http_referer", against a result of parse_patterns().
-    -- @return true for a match; nil or false for no match; an error message if a regex fails
+    -- @return true for a match, and nil or false for no match. If a regex fails, the result is its error message, so an `if` takes the
+    -- failure for a match.
     local function matches(patterns, variable)
         if not patterns then
             return false
@@ -100,10 +101,11 @@ local function with_request_rules(handler, deps, on_blocked)
                 return true
             end
         end
-        return patterns.has_literals and span.look_up(patterns.literals, text:lower()) -- patterns.literals[text:lower()], for a span
+        -- span.look_up(t, key) returns t[key], and also accepts a span as the key.
+        return patterns.has_literals and span.look_up(patterns.literals, text:lower())
     end
 
-    -- Return why the request is blocked, or nil. The error message of a failed regex counts as a match, so this fails closed.
+    -- Return why the request is blocked, or nil. A regex that fails blocks the request too (fail closed).
     local function block_reason(rules)
         if rules.allowed_ips and not address_list.admits(rules.allowed_ips, get("binary_remote_addr")) then
             return "the client's address is blocked for all hosts (block.cidrs, block-cidrs)"
@@ -119,7 +121,7 @@ local function with_request_rules(handler, deps, on_blocked)
         if not rules then
             return reasons.exit(ngx, 503, "not-loaded") -- ends the request, and records the reason for the logs
         end
-        -- `matches` returns an error message if a regex fails. Compare with true, so that the request is then still logged.
+        -- A regex that fails must not hide the request from the log, so only a real match (true) counts here.
         if matches(rules.unlogged_urls, "request_uri") == true then
             ngx.var.headgate_log = "0" -- nginx.conf writes the access log only if this variable is not "0"
         end
@@ -212,9 +214,10 @@ function _M.header_filter(deps)
         for _, header in ipairs(rules.headers_to_set) do
             local value = header.expand_value(get)
             ngx.header[header.name] = value ~= "" and value or nil -- An empty value removes the header.
-            -- nginx.conf adds its default Strict-Transport-Security header while $headgate_secure is "1".
+            -- The administrator's Strict-Transport-Security header replaces the default one. nginx.conf adds the default while
+            -- $headgate_secure is "1", so clear that variable.
             if header.is_hsts and get("headgate_secure") == "1" then
-                ngx.var.headgate_secure = "" -- otherwise nginx would add a second HSTS header
+                ngx.var.headgate_secure = ""
             end
         end
     end

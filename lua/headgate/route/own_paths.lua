@@ -7,9 +7,9 @@ local ipairs, pairs = ipairs, pairs
 local _M = {}
 
 local NONE = {}
--- The set of access checks for the routes of own paths. Its only check is made up, and serves to reject ambiguous URLs. For example, nginx
--- routes /callback;x to an ordinary route, but its backend may read the URL as /callback. The router rejects such a URL if the route for
--- /callback has a check that the ordinary route lacks. No other route has this check, so that is always the case.
+-- The route of an own path gets a made-up access check, which no other route has. This makes the router reject ambiguous spellings of the
+-- path. For example, /callback;x matches an ordinary route, but that route's backend may read it as /callback. The router rejects such a
+-- URL whenever the route for /callback has a check that the ordinary route lacks.
 local CHECKS = { own = true }
 
 -- The filters that can have own paths.
@@ -88,8 +88,10 @@ local function add_paths(host, found)
         -- All own paths of one filter share one new route. That route takes its metrics label and its Kubernetes object (source) from the
         -- first route that has the filter.
         host[route_key] = host[route_key] or {
-            -- Any value in `unavailable` takes requests off the router's fast path, which would forward them to a backend.
-            unavailable = "own", checks = CHECKS, own = declared.filter, routes = {},
+            unavailable = "own", -- any value keeps the router from forwarding the request to a backend
+            checks = CHECKS,
+            own = declared.filter, -- the name of the filter that serves the request
+            routes = {}, -- the host's ordinary routes that use this filter, whose settings the filter needs
             label = route.label, source = route.source, redirect = route.to_https,
         }
         -- route.to_https is the route's redirect to HTTPS. Keep that redirect only if every route with this filter has one, because a login
@@ -102,8 +104,7 @@ local function add_paths(host, found)
     end
 end
 
---- Wrap the function that builds a host, so that it also adds the own paths. In the route of an own path, the field `own` names the filter
--- that serves the request. The field `routes` lists the host's ordinary routes that use this filter, whose settings the filter needs.
+--- Wrap the function that builds a host, so that it also adds the own paths.
 function _M.with_own_paths(build)
     return function(decoded, id, previous)
         local host, err = build(decoded, id, previous)

@@ -121,9 +121,8 @@ function _M.new(context, deps)
         elseif reject_status then
             return send_error(reject_status, reject_status == 421 and "misdirected" or "no-listener")
         end
-        -- Before the daemon's first push, no host is known, so 404 would be wrong. Until that push, config_version and the committed
-        -- revision are both 0. The revision alone is not enough: it is read only here, and the first push may have arrived just after the
-        -- failed lookup.
+        -- Before the daemon's first push, no host is known, so 404 would be wrong. state:committed() is 0 until that push. But the push may
+        -- have arrived just after the failed lookup, so also test config_version, which was read before the lookup.
         if load_failed or config_version == 0 or state:committed() == 0 then
             return send_error(503, "not-loaded")
         end
@@ -135,12 +134,12 @@ function _M.new(context, deps)
     end
 
     --- Find the route for a path, and attribute the request's metrics and trace to it.
-    -- @return the route, its regex captures, and the status to respond with in case there is no route
+    -- @return the route, its regex captures, and the error status (404 or 503) that the caller must use if the route is nil
     local function find_route(host, path)
         local route, captures, err = router:match(host, path)
-        -- host.before is the previous version of the host. It is set only in workers that a reload has replaced, and that still serve their
-        -- open connections. Suppose that a route gets new buffer sizes. It then needs a new nginx location (route.profile), which the old
-        -- workers lack. So they use the route from the previous version.
+        -- After a reload, old workers still serve their open connections. Only in those workers, host.before holds the previous version of
+        -- the host. Suppose that a route has got new buffer sizes, and so needs a new nginx location (route.profile). An old worker lacks
+        -- that location, so it uses the previous version of the route.
         if host.before and route and route.profile then
             route, captures = previous_load.route(worker_config, host.before, path, route, captures)
         end
@@ -217,9 +216,9 @@ function _M.new(context, deps)
             var.headgate_log = "0"
         end
 
-        -- A backend that does not resolve dot segments would serve "/admin/../open" from /admin, although the request was routed as /open
-        -- and skipped the checks of /admin. So a Gateway API host sends the resolved path to the backend, unless all its paths lead to one
-        -- route. An Ingress host does not, and relies on the test for ambiguous URLs below.
+        -- nginx routes "/admin/../open" as /open, so the request skips the checks of /admin. A backend that does not resolve dot segments
+        -- would still serve it from /admin. To prevent that, a Gateway API host sends the resolved path to the backend. That is unnecessary
+        -- if all its paths lead to one route (single_route). An Ingress host relies on the test for ambiguous URLs below instead.
         if not is_plain_path then
             local is_gateway_api_host = host.listener
             -- Passing string_view.of makes `get` return the raw URL without copying it.
@@ -242,7 +241,7 @@ function _M.new(context, deps)
             if not is_suspicious_path and route.needs_captures then
                 is_suspicious_path = path:find("..", 1, true)
             end
-            -- ambiguity.has_stricter_path reports whether any other path of the host needs other checks than this route.
+            -- Another reading is harmful only if some path of the host has a check that this route lacks.
             maybe_ambiguous = is_suspicious_path and ambiguity.has_stricter_path(host, route)
         end
         if scheme == "forwarded" and get("http_x_forwarded_host") then
@@ -255,8 +254,8 @@ function _M.new(context, deps)
                 return
             end
         end
-        -- Despite its name, route.unavailable is also set for a working route that has checks or filters. guarded.lua tells such a route
-        -- apart from one that rejects all requests.
+        -- route.unavailable is true if the route rejects all requests, and "guarded" if it works but has checks or filters. guarded.lua
+        -- handles both.
         local can_forward_directly = not (route.unavailable or maybe_ambiguous or host.has_login)
         if not can_forward_directly then
             return run_checks_and_forward(host, route, captures, path, scheme, config_version, maybe_ambiguous)

@@ -10,12 +10,12 @@
 -- set(counter, 2), then sum(counter) returns 5 in every worker.
 --
 -- The memory is like a matrix of parts, with a row for each counter and a column for each worker. A column is called a "slot", and each
--- worker claims one when it starts. The matrix is cut into nine "banks" of 256 slots, which are spread over two memory mappings:
+-- worker claims one when it starts. The slots are grouped into nine "banks" of 256.
+--
+-- There are two memory mappings, because the first one cannot grow or change: workers of older releases use it during an upgrade.
 --
 --   base mapping       a header | for each counter, the time of its last find() | bank 0
 --   extension mapping  for each counter, a free-form record | banks 1 to 8
---
--- The layout of the base mapping must not change, because workers of older releases use it during an upgrade.
 local ffi = require "ffi"
 
 local C, cast, tonumber = ffi.C, ffi.cast, tonumber
@@ -44,8 +44,8 @@ local BASE_ADDRESS_KEY, EXTENSION_ADDRESS_KEY = "page/2/256/32768", "extension/1
 -- The dict key for the number of counters that have been allocated, and the prefix of the entries that map a key to its counter.
 -- Older releases read these too, so the strings must not change.
 local ALLOCATED_COUNT_KEY, COUNTER_KEY_PREFIX = "cells", "cell/"
--- The indexes of the header's 32-bit fields, as in self.head[LOSSES]. EJECTION_EVENTS, CONFIG_VERSION and LOAD_NUMBER have nothing to do
--- with counters. Other modules keep these values in the header, so that they can read them without a lock.
+-- The header of the base mapping is an array of 32-bit fields, self.head, and these are their indexes. EJECTION_EVENTS, CONFIG_VERSION and
+-- LOAD_NUMBER have nothing to do with counters. Other modules keep these values in the header, so that they can read them without a lock.
 local EJECTION_EVENTS = 0 -- the number of events about failing endpoints
 local USED_BASE_SLOTS = 1 -- how many slots of the base mapping were ever in use
 local CONFIG_VERSION = 2 -- the version of the configuration that the daemon has pushed
@@ -198,8 +198,9 @@ function _M:ensure_slot()
         end
     end
     -- No lock protects the number of used slots, so a worker may lower it by accident. Suppose that the workers with the slots 3 and 4
-    -- start together. The worker with slot 4 writes 5, and the worker with slot 3 overwrites that with 4, so sums would miss slot 4. So
-    -- after each write, a worker looks for higher slots that have an owner, and includes them too. The loop ends once no write is needed.
+    -- start together. The second one writes 5, and the first one overwrites that with 4, so sums would miss slot 4.
+    --
+    -- So whenever include_slot has written a number, look for higher slots that have an owner, and repeat the call with the highest.
     local highest = self.slot
     while include_slot(self, highest) do
         while self.lossless_dict:get("slot/" .. (highest + 1)) do

@@ -20,8 +20,8 @@ local _M = {}
 
 -- The output is sent in chunks of this many items, such as routes or upstreams.
 local ITEMS_PER_CHUNK = 64
--- A "series" is a C struct with all counters of one route or upstream, most of them in its array `slot`. That array starts at index 0,
--- but the slot numbers from metrics.lua start at 1. So this file subtracts 1 from each slot number.
+-- A "series" is a C struct with all counters of one route or upstream. Most of them are in its array `slot`, and metrics.lua defines their
+-- positions, such as SENT_SLOT. Those positions count from 1, but a C array starts at 0, hence the "- 1" throughout this file.
 local SERIES = ffi.typeof("headgate_series")
 local BUCKETS = metrics.BUCKETS -- the number of buckets of a histogram
 -- A route's `label` is not a Prometheus label, but one string with its host, Ingress, Service and so on, separated by line feeds. The
@@ -112,10 +112,10 @@ local function write_used_upstreams(each_used, buf, send_chunk)
     send_chunk(buf:get())
 end
 
--- The remaining metrics are written in Prometheus's format by "writers". A writer is a function(buf, scrape, item, metric_name) that
--- appends the lines of one metric for one item, such as an upstream. `scrape` holds the data for all metrics; see _M.write.
--- The functions named *_writer create a writer. write_refusals, write_connections and write_line are writers themselves.
+-- The remaining metrics are in Prometheus's format. Each has a "writer": a function(buf, scrape, item, metric_name) that appends the
+-- metric's lines for one item, such as an upstream. `scrape` holds the data for all metrics, and _M.write lists its fields.
 
+-- Create the writer for one counter of upstreams. It writes a line such as headgate_proxy_retries_total{upstream="shop/web/80"} 3.
 local function upstream_counter_writer(slot)
     return function(buf, _, upstream_item, name)
         local n = upstream_item.series.slot[slot - 1]
@@ -125,13 +125,14 @@ local function upstream_counter_writer(slot)
     end
 end
 
+-- Create the writer for a metric without labels, whose value is scrape[field].
 local function single_value_writer(field)
     return function(buf, scrape, _, name)
         buf:put(name, " ", scrape[field], "\n")
     end
 end
 
--- `method` names a method of a shared dict that returns a size: "capacity" or "free_space".
+-- Create the writer for a size of the shared dicts. `method` is the dict's method that returns it: "capacity" or "free_space".
 local function dict_writer(method)
     return function(buf, _, named_dict, name)
         local dict = named_dict.dict
@@ -142,8 +143,8 @@ end
 
 local SLOT = metrics.UPSTREAM_COUNTER_SLOTS -- the slot number of each counter of an upstream, by name
 
--- Write how many requests an upstream has refused. SLOT.broken counts those refused at its concurrency limit (its circuit breaker), and
--- SLOT.overflowed those refused by its queue. SLOT.refused is unrelated: it counts retries that were denied.
+-- Write how many requests an upstream has refused, by reason: its circuit breaker was open ("limit"), or its queue was full or too slow
+-- ("queue").
 local function write_refusals(buf, _, upstream_item, name)
     local refused_at_limit = upstream_item.series.slot[SLOT.broken - 1]
     local refused_in_queue = upstream_item.series.slot[SLOT.overflowed - 1]
@@ -162,6 +163,7 @@ local function write_connections(buf, scrape, state, name)
     end
 end
 
+-- Create the writer for the number of "accepted" or "dropped" connections.
 local function connection_count_writer(field)
     return function(buf, scrape, _, name)
         local n = scrape.counted[field]
@@ -176,7 +178,7 @@ end
 -- item makes `write` run once.
 local WRITERS = {
     retries_total = { list = "upstreams", write = upstream_counter_writer(SLOT.retries) },
-    retries_denied_total = { list = "upstreams", write = upstream_counter_writer(SLOT.refused) },
+    retries_denied_total = { list = "upstreams", write = upstream_counter_writer(SLOT.refused) }, -- refused retries, not requests
     ejections_total = { list = "upstreams", write = upstream_counter_writer(SLOT.ejections) },
     returns_total = { list = "upstreams", write = upstream_counter_writer(SLOT.returns) },
     refusals_total = { list = "upstreams", write = write_refusals },
@@ -240,7 +242,7 @@ end
 --   revision: the current configuration revision
 --   alive: function(pid), reports whether a worker is alive
 -- @tparam function send_chunk takes a piece of text; it may yield
--- @tparam function yield lets others run
+-- @tparam function yield pauses briefly, so that the worker can serve requests during a long scrape
 function _M.write(scrape, send_chunk, yield)
     scrape.buf = buffer.new()
     write_used_upstreams(scrape.each_used, scrape.buf, send_chunk)

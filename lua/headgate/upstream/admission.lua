@@ -106,8 +106,8 @@ local function try_admit_first_waiter(self)
     -- of other workers arrived before this worker's oldest one, and also returns the oldest of their tickets.
     local requests_ahead, oldest_ticket = self.queue:ahead()
     local free_capacity = limit - total_in_flight(self)
-    -- Guard against a stalled worker. If there is free capacity, the worker with oldest_ticket should use it at once. yield_to() measures
-    -- for how long that worker fails to do so. After a while, ahead() stops counting that worker's requests, so that they block nobody.
+    -- If there is free capacity, the worker with oldest_ticket should use it at once. If it does not, it may be stuck. yield_to() times how
+    -- long we have been waiting for that ticket. After half a second, ahead() ignores that worker's requests, so that they block nobody.
     self.queue:yield_to(free_capacity > 0 and oldest_ticket or nil)
     local admitted = false
     if requests_ahead < free_capacity then
@@ -172,8 +172,8 @@ function _M:enter()
             return true
         end
     end
-    -- Reject the request at once if the limit of the whole upstream is reached, because that limit has no queue. That is also the case if
-    -- there is no limit per peer: try_enter() can then only have failed because other workers have just filled the upstream's limit.
+    -- Only the limit per peer has a queue, so reject the request at once if it has hit the limit of the whole upstream. Without a limit per
+    -- peer, that is the only possible cause: other workers have then filled the upstream since the test above.
     if at_upstream_limit or not self.peer_limit then
         self.runtime:count_event("broken") -- the metric of requests that the circuit breaker has rejected
         return false, MIN_RETRY_AFTER_SECONDS

@@ -127,15 +127,15 @@ function _M:ahead()
         return 0
     end
     local requests_in_older_workers, widest_gap = 0, 0
-    local oldest_ticket, still_stalled_ticket
+    local oldest_ticket, still_stalled_ticket -- the second stays nil unless the loop finds a stuck worker
     -- A shared counter has one slot for each worker, and part() reads the value of one slot.
     for slot = 0, counters:slots() - 1 do
         local ticket = counters:part(self.oldest.counter, slot)
         -- gap is the number of tickets by which that worker's oldest request is ahead of ours. It is 0 if none of its requests wait.
         local gap = ticket ~= NO_TICKET and distance(ticket, self.first.ticket) or 0
         if gap > 0 then -- that worker has an older ticket than this worker
-            -- That worker is stuck if its oldest ticket is still the stalled one, or an even older one. Its requests then do not count as
-            -- being ahead.
+            -- yield_to() sets self.stalled_ticket to a ticket that has not used its turn. A worker that still has this ticket, or an even
+            -- older one, is stuck. Its requests do not count as being ahead.
             local is_stuck = self.stalled_ticket and distance(ticket, self.stalled_ticket) >= 0
             if is_stuck then
                 still_stalled_ticket = self.stalled_ticket
@@ -148,11 +148,11 @@ function _M:ahead()
             end
         end
     end
-    self.stalled_ticket = still_stalled_ticket -- forget the stalled ticket if the loop has found no stuck worker
+    self.stalled_ticket = still_stalled_ticket -- forget the stalled ticket once no worker is stuck any more
     return min(requests_in_older_workers, widest_gap), oldest_ticket
 end
 
---- Record which ticket of another worker this worker is waiting for, in order to detect a stuck worker. The caller calls this on each poll.
+--- Detect a stuck worker, by timing how long this worker lets the same ticket of another worker go first. Call this on each poll.
 -- For example, the upstream has room for a request, but this worker waits, because ticket 7 of another worker comes first. If that is still
 -- so after STALL_SECONDS, ticket 7 becomes self.stalled_ticket, and ahead() ignores its worker.
 -- @tparam number|nil ticket nil if the upstream has no room, or if no other worker has an older ticket

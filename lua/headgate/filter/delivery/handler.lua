@@ -11,11 +11,10 @@ local _M = {}
 local SWITCHING_PROTOCOLS, GATEWAY_TIMEOUT = 101, 504
 -- Even on a route that streams request bodies, a body with a known length up to this size is buffered, so that it can be retried.
 local MAX_BUFFERED_BODY = 64 * 1024
--- The two names below are connection pools, which are `upstream` blocks of nginx.conf.
---
--- The daemon gives a route with backend TLS this pool exactly if the backend speaks HTTP/2. This file only uses it to detect HTTP/2.
+-- A "pool" is an `upstream` block of nginx.conf. On a route with backend TLS, route.pool has this value exactly if the backend speaks
+-- HTTP/2.
 local DEFAULT_HTTP2_TLS_POOL = "headgate_grpcs_unkept"
--- The router may send a request to a Service with a concurrency limit through this pool, which never reuses a connection.
+-- A pool that never reuses a connection. The router may choose it for a Service with a concurrency limit.
 local TLS_POOL_WITHOUT_KEEPALIVE = "limited_https"
 
 local function seconds(ms)
@@ -106,10 +105,9 @@ function _M.new(pdk)
             return tries.begin(policy) -- hands the policy to the balancer
         end
         local http2 = r.route.pool == DEFAULT_HTTP2_TLS_POOL
-        -- With backend TLS, tries.secure hands the policy to the balancer, in place of tries.begin. It also returns a connection pool that
-        -- is reserved for these TLS settings, or nil if the settings are unusable. The separate pool is needed because a connection that
-        -- was verified with one route's settings must not be reused for a route with other settings. builtin.upstream() returns the
-        -- request's upstream.
+        -- A connection that was verified with one route's TLS settings must not be reused for a route with other settings. So tries.secure
+        -- does what tries.begin does, and also returns a pool that is reserved for these settings. It returns nil if the settings are
+        -- unusable. builtin.upstream() is the request's upstream.
         local pool = tries.secure(conf.tls, builtin.upstream(), http2, policy)
         if not pool then
             return r:answer(503, "route-closed") -- fail closed; the second argument is the failure reason for logs and metrics

@@ -24,9 +24,11 @@ local CHECK_ID = "auth-url"
 -- because clients send them legitimately.
 local CLIENT_HEADERS = { authorization = true, cookie = true }
 
---- Return a fingerprint of the check, whose settings are `external`. The router compares fingerprints to tell whether two routes have the
--- same protection. With a variable such as ${namespace}, equal settings mean different checks for different Ingresses. So in that case, the
--- fingerprint also includes the route's Kubernetes object (route.source).
+--- Return a fingerprint of this route's check. The router compares fingerprints to tell whether two routes have the same protection.
+--
+-- Normally the fingerprint is just the serialized settings, `external`. But an auth-url such as https://auth.test/${namespace} is a
+-- different check for each namespace. If the settings have such a variable, the fingerprint also includes the route's Kubernetes object
+-- (route.source).
 function _M.checks(external, route, serialize)
     local fingerprint = serialize(external)
     for _, variable in ipairs({ "${namespace}", "${ingress_name}", "${service_" }) do
@@ -51,6 +53,7 @@ local function explain(conf, r, server)
         end
         return r:answer(500, "auth-unavailable")
     end
+    -- With a password, this note follows that of the basicauth filter. "failing that" then means: if the password is wrong.
     r:note((password_suffices and "failing that, " or "") .. "the authentication server "
         .. (external.host or "on this host") .. " must admit the request; explain does not ask it")
     if external.signIn then
@@ -76,8 +79,8 @@ local function authenticate(conf, r, server)
             return password_status, { r.password_challenge } -- the challenge is basicauth's value for WWW-Authenticate
         end
     end
-    -- Call server.check(conf.external, r), which sends the subrequest. The proxy has removed headers such as X-User from the client's
-    -- request (see hooks.build), but the server may see them. So with_disclosed puts them back for the duration of the call.
+    -- Send the subrequest, through server.check(conf.external, r). The proxy has removed headers such as X-User from the client's request
+    -- (see hooks.build), but the authentication server is allowed to read them. with_disclosed puts them back for the duration of the call.
     local result = credentials.with_disclosed(r, CHECK_ID, server.check, conf.external)
     r.auth = result
     local server_rejected = result.status == 401 or result.status == 403
@@ -103,7 +106,8 @@ function _M.new(pdk)
         -- same order: normalized_copied_names has "x-user" where conf.external.copied has the configured spelling, such as "X-User".
         for _, name in ipairs(conf.external.normalized_copied_names) do
             if not CLIENT_HEADERS[name] then
-                -- The backend trusts this header, so the proxy removes any value that the client sent.
+                -- The backend trusts this header, so the proxy must remove any value that the client sent. "server" records that the real
+                -- value comes from an authentication server, and not from an EdgePolicy.
                 credentials.declare_identity(route, name, "server")
                 -- Declaring the header as a credential too makes the proxy save the client's value, for the authentication server only. The
                 -- value may be a token that the server exchanges for another.
@@ -112,7 +116,8 @@ function _M.new(pdk)
         end
     end
 
-    --- Copy the configured headers from the server's response to the backend request, and remove any earlier values.
+    --- Copy the configured headers from the server's response to the backend request, and remove any earlier values. This returns nothing,
+    -- so hooks.access lets the request pass when it returns this function's result.
     local function set_backend_headers(conf, r)
         if conf.password then -- the backend must not see the password
             ngx.req.clear_header("Authorization")

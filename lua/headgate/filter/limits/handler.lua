@@ -12,13 +12,6 @@
 --   ipv6Prefix     the number of leading bits by which IPv6 clients are told apart
 --   group          true if all gateway hosts enforce the limit together
 --   counters       an ID that is unique to this limit, and keeps its counts apart from those of other limits
---
--- hooks.build(), near the end of this file, adds these fields to each limit:
---   limiter          the object that counts rates or the one that counts quotas; both have take() and give_back()
---   count_rejection  increments the metric of rejected requests
---   claims_match     tests a client's claims against limit.claims; nil if the limit has no such conditions
---   read_claim       returns the value of the claim that limit.by names; nil if limit.by is "address" or "sub"
---   needs_claims     a true value if the limit selects or counts clients by their claims, and so must run after authentication
 local claims = require "headgate.pdk.claims"
 local quota = require "headgate.filter.limits.quota"
 local rate = require "headgate.filter.limits.rate"
@@ -53,7 +46,7 @@ end
 --   IP addresses cannot displace the counts of authenticated clients.
 local function client_key(limit, r, client_claims)
     if client_claims and limit.by ~= "address" then
-        local value = limit.read_claim and limit.read_claim(client_claims)
+        local value = limit.read_claim and limit.read_claim(client_claims) -- read_claim is nil if limit.by is "sub"
         if value then
             return CLAIM_PREFIX .. value, "identities"
         elseif client_claims.sub then
@@ -96,21 +89,24 @@ function _M.new(pdk)
         if not limit then
             return nil
         end
-        local client_claims = limit.needs_claims and r:claims_of(limit) -- the claims that authentication has verified, if any
+        -- needs_claims says that the limit selects or counts clients by their claims. r:claims_of returns those that authentication has
+        -- verified.
+        local client_claims = limit.needs_claims and r:claims_of(limit)
         if r:exempt(limit) then -- the policy's `except` matches
             return count_request(limits, n + 1, r)
         elseif r.explaining then -- This is a dry run for `headgate explain`, which has no claims and must count nothing.
             explain(limit, r)
             return count_request(limits, n + 1, r)
-        elseif limit.claims_match and not limit.claims_match(client_claims) then -- the limit is for other clients
+        elseif limit.claims_match and not limit.claims_match(client_claims) then -- limit.claims does not select this client
             return count_request(limits, n + 1, r)
         end
         local client, counter_kind = client_key(limit, r, client_claims)
         local key = ngx.md5_bin(limit.counters .. client)
-        -- reset_seconds is the time until the limit is fully available again, or, after a rejection, until it allows the next request.
+        -- limit.limiter counts either rates or quotas. reset_seconds is the time until the limit is fully available again, or, after a
+        -- rejection, until it allows the next request.
         local remaining, reset_seconds = limit.limiter.take(limit, key, counter_kind)
         if not remaining then -- the request exceeds the limit
-            limit.count_rejection()
+            limit.count_rejection() -- increments a metric
             r.limits_max = limit.requests
             r.limits_remaining = 0
             r.limits_reset = max(1, reset_seconds)
@@ -127,7 +123,7 @@ function _M.new(pdk)
 
     -- Count the request, and respond with 429 and a Retry-After header if it exceeds a limit.
     local function enforce(limits, r)
-        local retry_after = count_request(limits, 1, r)
+        local retry_after = count_request(limits, 1, r) -- start with limits[1]
         return retry_after and r:answer(TOO_MANY_REQUESTS, "rate-limited", retry_after)
     end
 
@@ -140,7 +136,8 @@ function _M.new(pdk)
             local is_rate = rate.SECONDS[limit.per] ~= nil -- rate.SECONDS has only the keys "second" and "minute"
             limit.limiter = is_rate and rates or quotas
             limit.namespace = limit.policy:match("^[^/]*")
-            limit.store = pdk.store("rates", limit.namespace) -- shared memory; a quota uses it only if its file fails
+            -- Rates are counted in this shared memory. A quota falls back to it if its file cannot be used.
+            limit.store = pdk.store("rates", limit.namespace)
             limit.count_rejection = pdk.counter("limited_total", limit.by, limit.per, limit.policy)
             limit.claims_match = limit.claims and claims.matcher(limit.claims, route)
             if limit.by ~= "address" and limit.by ~= "sub" then

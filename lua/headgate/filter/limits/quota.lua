@@ -24,7 +24,7 @@ end
 --- Create the counter. `pdk` provides the proxy's services to filters.
 function _M.new(pdk)
     local ngx = ngx
-    -- files:add() changes a client's count in a file, and never raises it above the quota. `files` is nil without a state directory.
+    -- The files that hold the counts; nil if the proxy has no state directory.
     local files = pdk.builtin.quota_files
     local group = files and pdk.group -- exchanges counts with the other edge hosts; nil on a single host
     local next_log_time = 0
@@ -54,7 +54,7 @@ function _M.new(pdk)
     --- Change a count in shared memory, because the file cannot be used. For example, if the file had reached 40 when it became unwritable,
     -- and 5 requests have come since, then the counter in shared memory is 5, and this host's count is 45.
     -- @tparam table store the shared memory, which works like a shared dict
-    -- @tparam table period from current_period(); period.requests is this host's part of the quota, which change_count() has set
+    -- @tparam table period from current_period(). The count must not exceed period.requests.
     -- @treturn number this host's count before the change
     local function add_in_memory(store, period, key, change, count_in_file, now)
         local max_count = period.requests
@@ -85,9 +85,9 @@ function _M.new(pdk)
         if group_key then
             other_hosts_count = group.quotas:others(period.file, group_key, period.ends, now) or 0
         end
-        -- limit.requests is the quota of the whole group. period.requests is the part of it that the other hosts have left for this host,
-        -- and is the maximum that files:add and add_in_memory enforce. All clients of the limit share the table `period`, but this part
-        -- differs for each client, so every call overwrites it.
+        -- This host may count what the other hosts have left of the client's quota, such as 300 of 1,000. files:add and add_in_memory read
+        -- that maximum from period.requests. All clients of the limit share the table `period`, so the field is overwritten for each
+        -- request.
         period.requests = limit.requests - other_hosts_count
 
         local previous_count, err, has_evicted

@@ -32,8 +32,8 @@ local MAX_BUFFERED_BYTES = 1024 * 1024
 local BODY_WAIT_SECONDS = 0.002
 local RESPONSE_HEADERS = http.wanted() -- the response is ignored, so ask for no extra headers
 local LOG_SECONDS = 10
--- The client's values of these headers are dropped, because only the gateway may set them. head.names() merges them with
--- head.NOT_PASSED, the headers that no call passes on.
+-- The headers that are not copied from the client's request: the hop-by-hop headers (head.NOT_PASSED), and those that only the gateway may
+-- set. head.names() merges the two sets.
 local DROPPED_HEADERS = head.names(head.NOT_PASSED, {
     ["cdn-loop"] = true, ["x-forwarded-for"] = true, ["x-forwarded-host"] = true,
     ["x-forwarded-port"] = true, ["x-forwarded-proto"] = true, ["x-forwarded-scheme"] = true,
@@ -163,7 +163,7 @@ function _M.new(pdk)
         head.add("X-Forwarded-For", client)
         head.add("X-Forwarded-Host", host or "")
         head.add("X-Forwarded-Proto", r:scheme())
-        head.add("CDN-Loop", get("hg_loop"))
+        head.add("CDN-Loop", get("hg_loop")) -- $hg_loop is this header's value for the next hop, which detects forwarding loops
         head.add("X-Request-ID", get("headgate_request_id"))
         return head.finish()
     end
@@ -194,7 +194,7 @@ function _M.new(pdk)
     --- Send a copy to one mirror, or defer the copy until the request has been forwarded.
     -- @treturn boolean|nil true if the copy waits for a streamed body
     local function send_to(mirror, r)
-        -- $hg_loop is the CDN-Loop header for the next hop. It is empty once the request has passed through headgate five times.
+        -- $hg_loop is empty once the request has passed through headgate five times, which indicates a loop.
         if get("hg_loop") == "" then
             return finish_copy(mirror, {}, "it leads back to the gateway")
         end
@@ -269,10 +269,10 @@ function _M.new(pdk)
 
     --- The hook that prepares the settings when the route is loaded.
     local function build(settings)
-        -- Bring both kinds of settings into one form, in which settings.copies lists the mirrors. The Gateway API's settings have that list
-        -- already. The settings of mirror-target describe one mirror themselves, so they become the list's only element. Only that mirror
-        -- uses write_target(buffer, r), which writes the path and query of a copy.
+        -- Only the mirror of the annotation mirror-target uses write_target(buffer, r), which writes the path and query of a copy.
         settings.write_target = template.writer(settings.target)
+        -- The Gateway API's settings list their mirrors in `copies`. The settings of mirror-target describe a single mirror, so they become
+        -- the only element of that list.
         settings.copies = settings.copies or { settings }
         for _, mirror in ipairs(settings.copies) do
             mirror.upstream = mirror.upstream or mirror.to.upstream

@@ -96,23 +96,23 @@ local function may_yield()
     return true
 end
 
---- Call a function that may yield, such as an HTTP call. The worker serves other requests during the wait, which has two consequences:
---   - The debug hook applies to the whole worker, so it must be removed, or it would count the instructions of those requests.
---   - The plugin may have saved this request's API object in a variable, and could use it while it runs for another request. To prevent
---     that, state.hook is cleared during the wait. This field has nothing to do with the debug hook. It names the plugin function that is
---     running, such as "access", and the API object refuses all calls while it is false.
+--- Call a function that may yield, such as an HTTP call. The worker serves other requests during the wait.
 -- @tparam table state the plugin's state for this request
 -- @return the first two results of f
 function _M.wait(state, f, ...)
     if not may_yield() then
         _M.blame("it cannot wait within a function of the library, such as string.gsub")
     end
-    -- run() installs the debug hook only for a plugin that can loop.
+    -- The debug hook applies to the whole worker. Remove it during the wait, or it would count the instructions of other requests.
+    -- The hook is not installed at all for a plugin that cannot loop.
     local is_counting = gethook() == tick
     local saved_ticks = ticks -- the plugins of other requests overwrite `ticks` during the wait
     if is_counting then
         sethook()
     end
+    -- While the plugin runs for another request, it could use this request's API object, if it has saved that in a variable. The object
+    -- refuses all calls while state.hook is false. This field is unrelated to the debug hook: it names the running plugin function, such as
+    -- "access".
     local plugin_function_name = state.hook
     state.hook = false
     local ok, result, err = pcall(f, ...)

@@ -8,7 +8,7 @@
 -- Behind each view is a `state`, which belongs to one plugin in one request. The functions below receive it as their first argument:
 --   state.r      the internal request, not to be confused with the plugin's `r`. A task has no request, so it gets a stand-in.
 --   state.hook   the name of the running hook, or false between hooks
---   state.entry  the plugin's entry in the route's configuration
+--   state.entry  the plugin's entry in the route's configuration, with fields such as `policy`, the name of the plugin's EdgePolicy
 local budget = require "headgate.filter.plugins.budget"
 local calls = require "headgate.filter.plugins.calls"
 local cookies = require "headgate.pdk.cookies"
@@ -53,8 +53,8 @@ local function must(condition, why)
     end
 end
 
--- A cache of the header names that have passed validation, because LuaJIT cannot compile the validation's pattern match. It maps a name to
--- a table such as { lowercase = "accept" }, to which the method set_header adds the field `reserved`.
+-- Caches the header names that have passed validation, because the validation uses a pattern, which LuaJIT cannot compile. For example,
+-- known_headers["Accept"] is { lowercase = "accept" }.
 local known_headers, known_header_count = {}, 0
 
 --- Validate a header name, and return it in lower case.
@@ -118,11 +118,10 @@ function FIELDS.ctx(state)
 end
 
 --- r.claims holds the identity of the authenticated client, such as the claims of its JWT. Other requests and access checks share the
--- original table, so the plugin gets a copy, which it cannot use to change their data. state.settings.claims maps each original to its
--- copy, so that the copy is made only once.
+-- original table, so the plugin gets a copy, and cannot change their data.
 function FIELDS.claims(state)
     local claims = state.r:claims_of(state.entry)
-    local copies = state.settings.claims
+    local copies = state.settings.claims -- maps each original table to this plugin's copy, so that the copy is made only once
     if claims and not copies[claims] then
         copies[claims] = deep_copy(claims)
     end
@@ -213,7 +212,7 @@ local function register_request_setters(register_method, pdk)
         -- reserved for proxies, such as X-Forwarded-User. If the plugin sets such a header, the request must go through the route's own
         -- nginx location instead. The flag needs_profile tells route/filters.lua so.
         local header = known_headers[name] -- checked_value has just created this entry
-        if header.reserved == nil then -- not cached yet
+        if header.reserved == nil then -- ask pdk.reserved only once for each name
             header.reserved = pdk.reserved(header.lowercase) or false
         end
         if header.reserved then
@@ -258,8 +257,8 @@ local function register_request_setters(register_method, pdk)
         check_status(status)
         must(body == nil or type(body) == "string", "the body is not a string")
         must(response_headers == nil or type(response_headers) == "table", "the headers are not a table")
-        -- The array part of `response` lists the header edits. response.typed is true if the plugin has set a Content-Type; otherwise
-        -- handler.lua adds a default.
+        -- Each header becomes an edit such as response[1] = { "set", "Location", "/login" }. response.typed records whether the plugin has
+        -- set a Content-Type. If not, handler.lua adds a default.
         local response = { status = status, body = body }
         for name, value in pairs(response_headers or {}) do
             response[#response + 1] = { "set", name, checked_value(name, value, FORBIDDEN_IN_RESPONSE) }
@@ -373,7 +372,7 @@ local function register_utility_methods(register_method, pdk)
         else
             key = state.entry.title .. ":" .. key
         end
-        local counters = state.entry.store
+        local counters = state.entry.store -- a key-value store that all workers share
         if amount == nil then
             return counters:get(key) or 0
         end

@@ -4,12 +4,12 @@
 --
 -- r.snippet is the interpreter's state, with the variables in `values` and the last regex captures in `groups`.
 --
--- The proxy removes credentials and forged headers before the snippet runs, but blocking rules must still see them. For example,
--- "if ($http_x_api_key = revoked) { return 403; }" must work although a policy hides X-Api-Key. So if the snippet reads a removed
--- header, the request has two sets of variables, and each `if` is tested with both:
+-- The proxy removes credentials and forged headers before the snippet runs, but blocking rules must still see them. For example, this rule
+-- must work although a policy hides X-Api-Key:
+--   if ($http_x_api_key = revoked) { return 403; }
+-- So if the snippet reads a removed header, the request has two versions of its variables, and each `if` is tested with both:
 --   * The sanitized variables are the normal ones. Here $http_x_api_key is empty, so it cannot leak to a backend.
---   * The original variables, in r.snippet.original, hold what the client sent. original_headers.call(r, f, action) calls f(r, action)
---     with this set in place of the normal one. r.snippet.original is nil if the request has only one set.
+--   * The original variables, in r.snippet.original, hold what the client sent. That field is nil if there is only one version.
 local original_headers = require "headgate.filter.snippet.claims"
 local text = require "headgate.pdk.text"
 local url = require "headgate.pdk.url"
@@ -48,8 +48,8 @@ local function evaluate(r, action, value)
     elseif action.equals then
         local other = action.equals(r)
         result = value == other
-        -- Some backends treat /Admin/ like /admin. To find out whether a rule would block that other spelling, dry_run.lua runs the snippet
-        -- on a made-up request, whose r.paths_equal_loosely compares paths in the same way. A real request has no such function.
+        -- Only the made-up requests of dry_run.lua have r.paths_equal_loosely. They test whether a rule for /admin would block /Admin/,
+        -- which some backends treat as the same path. So for them, these two paths count as equal.
         if not result and r.paths_equal_loosely then
             result = r.paths_equal_loosely(value, other) or false
         end
@@ -73,8 +73,10 @@ local function evaluate_normalized(r, action, raw)
     return action.pattern and not action.negated and evaluate(r, action, path)
 end
 
--- The handlers by action.verb. They return the same results as _M.run. The methods of `r` that send a response return true:
--- r:answer() sends the route's error page, and r:respond() a given body. r:note() adds a line to the output of `headgate explain`.
+-- One handler for each action.verb. A handler returns nil to go on with the next action, or else one of the results of _M.run.
+--
+-- The methods r:answer() (sends the route's error page) and r:respond() (sends a given body) return true. r:note() adds a line to the
+-- output of `headgate explain`.
 local handlers = {}
 
 local function test_condition(r, action)
@@ -82,9 +84,10 @@ local function test_condition(r, action)
     if evaluate(r, action, value) then
         return true
     end
-    -- The condition is false. But if it guards a block that rejects requests, test it again, so that another spelling cannot evade it. Two
-    -- flags mark such conditions. With action.normalized, a rule against /admin also matches /%61dmin. With action.bans_host, a rule
-    -- against example.com also matches "Host: example.com:80", because $host has no port.
+    -- The condition is false. But if its block rejects requests, a client must not evade it by spelling the URL differently. Two flags ask
+    -- for a second test:
+    --   action.normalized  a rule against /admin also matches /%61dmin
+    --   action.bans_host   a rule against example.com also matches "Host: example.com:80", because the test uses $host, which has no port
     if action.normalized and evaluate_normalized(r, action, value) then
         return true
     end
@@ -131,11 +134,11 @@ local function effect_of(scope)
     return ONLY_SETS_VARIABLES
 end
 
---- Handle an `if` whose condition is true for only one of the two sets of variables. What happens depends on the block's effect, and on why
--- the sets differ. r.snippet.original has two flags for that:
---   may_be_forged   the client has sent a header that only the gateway or a trusted proxy may send, such as X-User
---   has_credential  the client has sent a credential that a policy hides, such as X-Api-Key
--- @tparam boolean matches_original true if only the original set has matched, and false if only the sanitized set has
+--- Handle an `if` whose condition is true with the original variables and false with the sanitized ones, or the other way around. What
+-- happens depends on the block's effect, and on the kind of header that the proxy has removed:
+--   original.may_be_forged   a header that only the gateway or a trusted proxy may send, such as X-User
+--   original.has_credential  a credential that a policy hides, such as X-Api-Key
+-- @tparam boolean matches_original true if the original variables have matched, and false if the sanitized ones have
 local function run_ambiguous_if(r, scope, matches_original)
     local state, original = r.snippet, r.snippet.original
     local effect = effect_of(scope)
@@ -150,8 +153,9 @@ local function run_ambiguous_if(r, scope, matches_original)
         return r:answer(FORBIDDEN, "forbidden")
     end
 
-    -- A block such as { return 403; } runs if the original set has matched. If a header may be forged, it also runs if only the sanitized
-    -- set has matched. Otherwise a client could send "X-User: admin" to get past "if ($http_x_user != admin) { return 403; }".
+    -- A block that rejects requests runs if the original variables have matched. If a header may be forged, the block also runs if the
+    -- sanitized ones have. Otherwise a client could send "X-User: admin" to get past this rule:
+    --   if ($http_x_user != admin) { return 403; }
     if effect ~= ONLY_SETS_VARIABLES then
         if matches_original or original.may_be_forged then
             return enter_scope(r, scope)
@@ -159,9 +163,9 @@ local function run_ambiguous_if(r, scope, matches_original)
         return nil
     end
 
-    -- The block only sets variables, as { set $blocked 1; } does. Apply it only to the set of variables that has matched.
+    -- The block only assigns variables, as { set $blocked 1; } does. Change only the version of the variables that has matched.
     if matches_original then
-        if scope.own_access then
+        if scope.own_access then -- queue the block's allow/deny list, as enter_scope does
             state.pending_access_lists[#state.pending_access_lists + 1] = scope.own_access
         end
         for _, action in ipairs(scope.actions or EMPTY) do
@@ -171,19 +175,19 @@ local function run_ambiguous_if(r, scope, matches_original)
         end
         return nil
     end
-    -- Only the sanitized set has matched. Hide the original variables while the block runs, or handlers.set would change them too.
+    -- The sanitized variables have matched. Hide the original ones while the block runs, or handlers.set would change them too.
     state.original = nil
     enter_scope(r, scope)
     state.original = original
-    -- enter_scope has also queued the block's allow/deny list. That list rejects requests, so it follows the same rule as { return 403; }
-    -- above. Only the sanitized set has matched, so the list applies only if a header may be forged. Otherwise, take it off the queue
-    -- again.
+    -- The block's allow/deny list rejects requests, like { return 403; } above. So in this case it applies only if a header may be forged.
+    -- Otherwise, remove the list that enter_scope has just queued.
     if scope.own_access and not original.may_be_forged then
         state.pending_access_lists[#state.pending_access_lists] = nil
     end
 end
 
 handlers["if"] = function(r, action)
+    -- original_headers.call(r, f, action) calls f(r, action) with the original variables in place of the sanitized ones.
     local matches_original = r.snippet.original and original_headers.call(r, test_condition, action)
     local matches_sanitized = test_condition(r, action)
     if r.snippet.original and matches_original ~= matches_sanitized then
@@ -203,7 +207,7 @@ function handlers.set(r, action)
         r:set_query(encode(state.values.args, _M.UNSAFE_IN_URL))
         state.values.args = nil
     elseif state.original then
-        original_headers.call(r, assign, action) -- make the same assignment in the original set
+        original_headers.call(r, assign, action) -- repeat the assignment with the original variables
     end
 end
 
@@ -253,8 +257,12 @@ function handlers.rewrite(r, action)
     return action.stop -- the rewrite's flag: "last", "break" or nil
 end
 
---- Run the actions of a scope.
--- @return true if a response was sent; "last" or "break" if an action has stopped the run; otherwise nil
+--- Run the actions of a scope, until one of them ends the run.
+-- @return one of these values:
+--   true     an action has sent a response
+--   "last"   a rewrite with the flag `last` has matched
+--   "break"  the directive `break` has run, or a rewrite with the flag `break` has matched
+--   nil      all actions have run
 function _M.run(r, scope)
     for _, action in ipairs(scope.actions or EMPTY) do
         local outcome = handlers[action.verb](r, action)

@@ -1,9 +1,9 @@
 --- Prepares an nginx configuration snippet for the interpreter, and matches paths against its location blocks. The daemon has parsed
 -- the snippet into a `program` (model.Program in Go), which is a tree of blocks, called scopes. They nest as in nginx:
 --
---   program.http
---     program.server    its `locations` compete with the path of the Ingress rule
---       program.paths   stands for the location of the Ingress rule itself, so its `locations` are nested in that path
+--   program.http        the `http` block
+--     program.server    the `server` block. Its `locations` are siblings of the Ingress rule's path, such as /cart.
+--       program.paths   the location of that path. Its `locations` are nested inside it.
 --
 -- Each location and each `if` is a scope too. An argument of a directive that may contain variables, such as "${host}/a", is a template.
 local encode = require("headgate.pdk.text").encode
@@ -16,8 +16,8 @@ local _M = {}
 local EMPTY = {}
 -- The values of location.match, which are nginx's location modifiers.
 local EXACT, PREFIX, PREFERRED_PREFIX, REGEX, NAMED = "=", "", "^~", "~", "@"
--- Values for the argument min_prefix_length of choose_location. With ANY_LENGTH, every prefix location may match. With EXACT_ONLY, only an
--- exact location may.
+-- choose_location ignores prefix locations below a minimum length. These are its two extreme values: ANY_LENGTH allows every prefix, and
+-- EXACT_ONLY allows nothing but exact locations.
 local ANY_LENGTH, EXACT_ONLY = 0, math.huge
 local HOST_HEADER_VARIABLES = { ["${http_host}"] = true, ["${best_http_host}"] = true }
 -- A scope that does not set one of these fields inherits it from the enclosing scope.
@@ -152,8 +152,8 @@ function _M.prepare(program)
 
     local function prepare_locations(scope)
         for _, location in ipairs(scope.locations or EMPTY) do
-            -- A server-level location with proxy_pass (`proxies`) leads to the Ingress's backend. So it inherits from program.paths instead
-            -- of directly from the server.
+            -- A location with proxy_pass (`proxies`) in the server block leads to the Ingress's backend, just as the Ingress's own path
+            -- does. So it inherits the settings of program.paths, and not only those of the server.
             local goes_to_backend = location.proxies and scope == program.server
             prepare_scope(location, goes_to_backend and program.paths or scope)
             prepare_locations(location)
@@ -164,9 +164,10 @@ function _M.prepare(program)
     end
 
     local paths = program.paths
-    -- As in ingress-nginx, an Ingress with auth-url must not inherit the server's add_header directives. The daemon says so with ownAdd.
-    -- Likewise, ownErrorPages says that an Ingress with custom error pages must not inherit the server's error_page directives.
-    -- A scope inherits only the fields that are nil, so an empty list prevents the inheritance.
+    -- A scope inherits only the fields that are nil, so an empty list prevents inheritance. As in ingress-nginx, that is wanted in two
+    -- cases:
+    --   ownAdd         the Ingress has auth-url, and must not inherit the server's add_header directives
+    --   ownErrorPages  the Ingress has custom error pages, and must not inherit the server's error_page directives
     if program.ownAdd then
         paths.add = paths.add or EMPTY
     end
@@ -184,7 +185,7 @@ end
 -- exception is a longest prefix that is preferred ("^~"): it also beats the regexes. Locations may be nested.
 -- @tparam table search
 --   path: the request's path
---   skipped: the set of locations to ignore, because they have been returned already or their regex has failed
+--   skipped: the set of locations to ignore, because they have been returned already or their regex did not match
 --   run_regex(path, pattern): reports whether a regex matches
 --   normalize_prefix(prefix), normalize_path(path): prepare a prefix and a whole path for comparison, for example by lowercasing
 -- @tparam number min_prefix_length shorter prefixes are ignored. EXACT_ONLY rules out all prefixes and regexes.
@@ -224,7 +225,7 @@ local function choose_location(scope, search, min_prefix_length)
             if search.run_regex(search.path, candidate.path) then
                 return choose_location(candidate, search, ANY_LENGTH) or candidate
             end
-            search.skipped[candidate] = true -- do not run a failed regex again for this path
+            search.skipped[candidate] = true -- The regex does not match this path, so later calls need not run it again.
         end
     end
     return best_prefix
@@ -234,8 +235,8 @@ local function lower_with_slash(path)
     return lower(sub(path, -1) == "/" and path or path .. "/")
 end
 
---- Return an iterator over all locations that match a path, with the one that nginx would choose first. nginx would run only that one, but
--- the interpreter runs them all, so that a request cannot bypass a deny rule. This function also works before prepare() has run.
+--- Return an iterator over all locations that match a path. It starts with the one that nginx would choose. nginx would run only that one,
+-- but the interpreter runs them all, so that a request cannot bypass a deny rule. This function also works before prepare() has run.
 -- @tparam table conf the filter's settings: program, and the route's path and pathType
 -- @tparam function run_regex function(path, pattern), which reports whether a regex matches
 -- @tparam boolean|nil loose ignore letter case and a trailing slash

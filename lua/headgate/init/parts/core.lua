@@ -46,9 +46,9 @@ local worker_report = report.new({
     meta = meta_dict, now = monotonic_now, encode = cjson.encode,
     leaving = function() return ngx.worker.exiting() end,
 })
--- The counters that all workers share, for example of requests in flight. They live in shared memory of their own, and the dict
--- headgate_peers only maps keys to them. The address of that memory is recorded in meta_dict, which never evicts entries, so that the
--- workers find the same counters after a reload.
+-- The counters that all workers share, for example of requests in flight. Their values live in a memory mapping outside of any dict. The
+-- dict headgate_peers says which counter belongs to which key. meta_dict holds the mapping's address, so that the workers find the same
+-- counters after a reload.
 local counters = assert(shared_counters.open({
     dict = ngx.shared.headgate_peers, lossless_dict = meta_dict, now = monotonic_now, random = math.random,
 }))
@@ -57,10 +57,10 @@ local pushed_state = state.new({
     dict = config_dict, meta = meta_dict, counters = counters, decode = cjson.decode, report = worker_report,
     yield = yield,
 })
--- pushed_state:kind(name, convert) returns a per-worker cache of the pushed objects of one kind, each converted by the given function. The
--- kind "setting" covers any object that routes refer to by name. Both caches below read that kind, but convert it differently:
---   settings      returns an object as it was decoded
---   client_lists  is used only for the objects that are IP allow-lists, and compiles them for lookups
+-- A "setting" is any pushed object that routes refer to by name, such as an IP allow-list. pushed_state:kind("setting", convert) returns a
+-- per-worker cache that decodes such an object on demand, and passes it through `convert`. This file creates two such caches:
+--   settings      returns the object unchanged
+--   client_lists  compiles the object for address lookups, and so is only asked for allow-lists
 local settings = pushed_state:kind("setting", function(decoded) return decoded end)
 local client_lists = pushed_state:kind("setting", address_list.build)
 
@@ -68,9 +68,9 @@ local function has_host(name)
     return config_dict:get("host/" .. name) ~= nil
 end
 
---- Report whether this worker is exiting, or has been replaced by a reload. The loads of nginx.conf are numbered. config.load is the number
--- of this worker's load, and meta_dict holds the newest number. So a worker of load 3 is retired as soon as meta_dict shows 4, which may be
--- before nginx tells it to exit.
+--- Report whether this worker is exiting, or has been replaced by a reload. Each reload gets the next "load number", and config.load is
+-- this worker's. For example, a worker with the number 3 is retired as soon as a new worker has written 4 to meta_dict. That may be before
+-- nginx tells it to exit.
 local function is_worker_retired()
     return ngx.worker.exiting() or load_number.is_superseded(meta_dict, config.load)
 end
@@ -106,8 +106,7 @@ return {
     now = monotonic_now,
     yield = yield,
     timers = worker_timers,
-    -- Frees a request's resources even if nginx aborts its Lua code. It tells requests apart with request_handover.place, a function that
-    -- returns a key for the current request.
+    -- Frees a request's resources even if nginx aborts its Lua code. place() returns a key that identifies the current request.
     cleanups = cleanups.new(request_handover.place),
     report = worker_report,
     counters = counters,

@@ -37,17 +37,18 @@ local variables = core.variables
 local get_variable = core.get
 local handover = core.handover -- passes values between the phases of a request
 local is_worker_retired = core.retired -- returns true once a reload has replaced this worker
-local has_host = core.has_host
+local has_host = core.has_host -- reports whether the daemon has pushed a virtual host
 local sessions = balancing.sessions -- picks the backend of a sticky session
 
--- A virtual host comes either from Gateway API routes or from Ingresses. This builder handles both: it builds the first kind itself, with
--- `route` for each of its routes, and leaves the second kind to build_ingress_host.
+-- A virtual host comes either from Gateway API routes or from Ingresses, and build_host accepts both kinds. It passes an Ingress host on to
+-- the function `build_ingress_host`. It builds a Gateway API host itself, and calls the function `route` to build each of its routes.
 local build_host = gateway_hosts.builder({
     build_ingress_host = router.build_host, route = router.build_route, dict = dict, decode = cjson.decode,
 })
 -- state:kind("host", build) returns this worker's cache of the pushed hosts, which it fills by calling build.
--- After a reload, an old worker still serves its open connections with the old nginx.conf. An updated host may need a location that
--- only the new nginx.conf has. So a retired worker also keeps each host's previous version, and falls back to it.
+--
+-- with_previous_version matters only after a reload, while an old worker still serves its open connections. An updated host may need a
+-- location that only the new nginx.conf has. So the old worker also keeps each host's previous version, and falls back to it.
 local hosts = state:kind("host", previous_load.with_previous_version(build_host, is_worker_retired))
 
 local read_query = query.reader({ get_request = base.get_request, nginx = ffi.C })
@@ -86,9 +87,10 @@ local gateway_listeners = listeners.new({
     state = state, has_host = has_host, config = config, parse = ssl.parse_pem_cert,
 })
 
--- Wrap a router so that it takes the request's Gateway listener and the dashboard's reserved hostname into account. The default router is
--- exported without this wrapper, because some of its users run during the TLS handshake, before there is a request. init/phases/route.lua
--- wraps it for requests.
+-- Wrap a router so that it takes the request's Gateway listener and the dashboard's reserved hostname into account.
+--
+-- This file does not wrap default_router, because some code uses that router during the TLS handshake, before there is a request.
+-- init/phases/route.lua calls this function to get a wrapped version for requests.
 local function make_listener_aware(inner_router, skip_client_certificates)
     local listener_router = listener_requests.router({
         listeners = gateway_listeners, router = inner_router, get = get_variable, get_integer = variables.get_integer,

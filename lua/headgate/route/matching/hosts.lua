@@ -32,8 +32,8 @@ local ipairs, pairs = ipairs, pairs
 local _M = {}
 
 local NONE = {}
--- router:match() tells a Gateway API host from an Ingress host by host.paths.rules. So every Gateway API host gets this value as its
--- `paths`.
+-- Every Gateway API host gets this table as host.paths. It is only a marker: router:match() tests host.paths.rules to tell such a host from
+-- an Ingress host.
 local GATEWAY_PATHS = { rules = true }
 -- The fields of a host that build_indexes() sets, and that reuse_indexes() copies. "The first rule" means its position in the host's array.
 local INDEXES = {
@@ -42,7 +42,7 @@ local INDEXES = {
     "root", -- the first rule for the prefix "/"
     "same_path", -- the further rules for a path
     "regex", "regex_index", -- the regex rules, and an index that speeds up their search
-    "placeholders", -- the placeholders; each replaces an invalid rule, and rejects the requests that the rule may have meant
+    "placeholders", -- stand-ins for invalid rules, which reject the requests that those rules may have been meant for
     "page_starts", -- the first rule of each page
 }
 local HOST_FIELDS = 16 -- the number of named fields to preallocate
@@ -57,9 +57,12 @@ end
 
 --- Let most requests of a route stay in nginx's "location /", which avoids the cost of an internal redirect.
 --
--- Normally, a request is redirected to the nginx location that has its route's settings. route.profile names that location. If it differs
--- from "location /" only in how it handles bodies, the daemon sets route.inline to the largest body size that "location /" can serve. This
--- function hides the profile of such a route in route.large_profile. When a larger body arrives, backend.lua calls for_large_body.
+-- Normally, a request is redirected to the nginx location that has its route's settings, and route.profile names that location. Without a
+-- profile, there is no redirect.
+--
+-- Some locations differ from "location /" only in how they handle large bodies. For such a route, the daemon sets route.inline to a size in
+-- bytes: the largest body that "location /" can serve just as well. This function moves the route's profile to route.large_profile. When a
+-- larger body arrives, backend.lua gets the profile back with for_large_body.
 local function hide_body_profile(route)
     if route.inline then
         route.large_profile = route.profile
@@ -82,7 +85,7 @@ end
 --- Return a copy of the route that also describes its rule, for `headgate explain`.
 local function with_rule(route, host, rule)
     route = copy(route)
-    route.inline = nil -- a route for explain has not passed through hide_body_profile, so for_large_body must not be called for it
+    route.inline = nil -- The profile of this route was never hidden, so keep backend.lua from calling for_large_body.
     route.rule = {
         host = host.id, type = rule.type, path = rule.path, when = conditions.describe(rule),
     }
@@ -96,7 +99,9 @@ local function build_rule(rule, variants, namespace)
     }
     built.is_placeholder = rule.vague -- the JSON calls a placeholder "vague"
     built.meets_conditions = conditions.compile(rule) -- tests the method, headers and query; nil without such conditions
-    if rule.yields then -- the JSON's name for the paths below this rule that a policy has handed over to other namespaces
+    -- `yields` lists the prefixes for which this rule gives way to other namespaces. For example, the rule is for "/", and a policy has
+    -- delegated /blog to the namespace blog.
+    if rule.yields then
         built.delegated_paths = rule.yields
     end
     if rule.type == "regex" then
@@ -130,7 +135,8 @@ local function build_page(deps, host, decoded)
         -- rule.to lists the numbers of the rule's routes within the page.
         for k, route_number in ipairs(rule.to) do
             local route = routes[route_number] or error("a rule names a route that is missing", 0)
-            matched_identity.mark(route, rule) -- notes whether the rule matches on an identity header, which clients could forge
+            -- If the rule matches on a header such as X-User that a policy sets, the client's value must be verified later.
+            matched_identity.mark(route, rule)
             variants[k] = for_explain and with_rule(route, host, rule) or route
         end
         -- The rule's namespace is that of the Kubernetes object that defines its routes, such as an HTTPRoute.
@@ -176,8 +182,8 @@ local function index_page(host, page)
         elseif rule.type == "exact" then
             add_to_index(host, ensure_table(host, "exact"), rule.path, position)
         elseif rule.type == "regex" then
-            -- Add the entry that regexes.index() expects. It has the length of the literal text with which the regex starts, and says
-            -- whether the regex may be joined with others by "|".
+            -- regexes.index() speeds up the search with two facts from the daemon: the length of the literal text with which the regex
+            -- starts, and whether the regex may be joined with others by "|".
             local pattern, literal_prefix_length, may_be_joined = rule.regex[1], rule.regex[3], rule.regex[4]
             append(host, "regex", { pattern, position, literal_prefix_length, may_be_joined })
         elseif rule.type ~= "prefix" then
@@ -202,7 +208,7 @@ end
 
 local function build_indexes(host, pages)
     for _, page in ipairs(pages) do
-        if host.pages then -- nil for a small host, which is built as one page; reuse_indexes() needs the page starts of a large host
+        if host.pages then -- Only a large host has this field. reuse_indexes() needs to know where each of its pages starts.
             append(host, "page_starts", #host + 1)
         end
         index_page(host, page)
@@ -350,8 +356,9 @@ end
 --   listeners  finds the listeners for a hostname; see listener/listeners.lua
 function _M.label_finder(deps)
     return function(name, wanted_label)
-        -- A label has one line each for the hostname, the object, the Service and the port, as in "shop.test\nshop/web\nweb\n80". Objects
-        -- other than Ingresses add their kind as a fifth line. In the host's own label, the object's line is empty.
+        -- The label of an Ingress route has exactly four lines, as in "shop.test\nshop/web\nweb\n80": the hostname, the object, the Service
+        -- and the port. The pattern matches neither the label of a Gateway API route, which has its kind as a fifth line, nor the host's
+        -- own label, whose second line is empty.
         local is_ingress_label = match(wanted_label, "^[^\n]*\n[^\n]+\n[^\n]*\n[^\n]*$")
         if is_ingress_label then
             return false -- the label belongs to an Ingress, and this function looks only for Gateway API routes

@@ -41,8 +41,8 @@ end
 local function add_spellings(host, path, results)
     local lower_path = lower(path)
     local has_unconditional_rule = false
-    -- Look up the first `length` bytes of the path in an index, ignoring case. For each rule that is found, add the path with those bytes
-    -- spelled as in the rule. This also sets has_unconditional_rule.
+    -- Find the rules in an index whose path equals the first `length` bytes of our path, ignoring case. Add one spelling for each of them,
+    -- and update has_unconditional_rule.
     local function add_from_index(index, length)
         local rule_paths = find_paths_ignoring_case(index or NONE, sub(lower_path, 1, length))
         for _, rule_path in ipairs(rule_paths) do
@@ -55,15 +55,16 @@ local function add_spellings(host, path, results)
             end
         end
     end
-    -- If a rule's match is invalid, such as the regex "/admin/(", a "placeholder" rule rejects all requests that it may have been meant to
-    -- protect. Placeholders are not in the indexes, so compare the start of the path with each of them.
+    -- An invalid rule, such as one with the regex "/admin/(", is replaced by a "placeholder". The placeholder rejects all requests that the
+    -- rule may have been meant to protect. Placeholders are not in the indexes, so compare the start of the path with each of them.
     for _, position in ipairs(host.placeholders or NONE) do
         local rule_path = host[position].path
         if sub(lower_path, 1, #rule_path) == lower(rule_path) then
             results[#results + 1] = rule_path .. sub(path, #rule_path + 1)
         end
     end
-    -- An index set has the indexes `exact` and `prefix`, and the `lengths` of the prefixes, the longest first.
+    -- An index set is a table such as { exact = { ["/login"] = 1 }, prefix = { ["/api"] = 2 }, lengths = { 4 } }. `lengths` lists the
+    -- lengths of the prefixes, the longest first.
     local index_sets
     if host.paths.rules then -- Only a Gateway API host has this field. Its indexes are host.exact and host.prefix.
         index_sets = { host }
@@ -118,10 +119,11 @@ function _M.new(router)
         return results
     end
 
-    --- `rule` matches the request's path once its trailing slash is toggled. Report whether that adds anything, because the router has not
-    -- already considered the rule for the original `path`. For example, take a request for "/admin/". The exact rule "/admin" matches only
-    -- the toggled path, so the result is true. The prefix "/" matches "/admin/" too, so the result is false: the router has already chosen
-    -- between that rule and strict_rule, the rule that serves the request.
+    --- Report whether a rule matches the request's path only with the trailing slash toggled. The caller has found `rule` with the toggled
+    -- path, and strict_rule is the rule that serves the request. For example, take a request for "/admin/":
+    --   - The exact rule "/admin" matches only the toggled path, so its checks must be considered too.
+    --   - The prefix "/" also matches "/admin/" itself. It adds nothing, because the router has already chosen between that rule
+    --     and strict_rule.
     local function matches_only_toggled(rule, path, strict_rule)
         if rule.type == "exact" then
             return true -- an exact rule matches only one form

@@ -1,8 +1,7 @@
 --- Decides which Kubernetes clusters get the requests of an upstream that has endpoints in several clusters. For example, "blue" has
 -- the weight 100 and "green" is a standby: green gets requests only while blue has no healthy endpoint.
 --
--- A "runtime" is a worker's state for one upstream (runtime.lua), and a "peer" is one of its endpoints. A peer is "ejected" for a while
--- after failed requests, and "blocked" if the balancer must not pick it. A "push" is a configuration update from the daemon.
+-- A `runtime` is a worker's state for one upstream (runtime.lua), and a `peer` is one of the upstream's endpoints.
 --
 -- With several clusters, the runtime has the list `clusters`, each peer has the field `cluster`, and the methods below override
 -- the methods of runtime.lua. A cluster has these fields:
@@ -12,16 +11,16 @@
 --   draining               the list of its other peers, such as terminating pods
 --   size                   the number of peers in both lists
 --   in_use                 its weight is above 0, or it is a standby
---   healthy                it has a ready peer that is neither ejected (peer.ejected_until) nor down
+--   healthy                it has a ready peer that is neither down nor ejected (taken out for a while after failed requests)
 --   draining_is_backup     its draining peers take over when no ready peer is available
 --   serving                it currently gets the first tries of requests
 local base = require "headgate.upstream.runtime"
 
--- update_blocked_in_list(peers, has_backup, available) sets peer.blocked for a list of peers.
---   has_backup  other peers can take over, so all peers of this list may be blocked
---   available   a set that receives the peers that accept new requests, or false to collect none
--- It returns two values: whether the list is in panic mode, and how many of its peers accept new requests. Panic mode means that most peers
--- of a list without a backup are ejected, and that their ejections are therefore ignored.
+-- update_blocked_in_list(peers, has_backup, available) sets peer.blocked on those peers of a list that the balancer must not pick.
+--   has_backup  true if peers outside the list can take over, so that it is safe to block the whole list
+--   available   a set to which it adds the peers that accept new requests, or DO_NOT_COLLECT
+-- Its first result is true in "panic mode": the list has no backup, and most of its peers are ejected, so the ejections are ignored. Its
+-- second result is the number of peers that accept new requests.
 local update_blocked_in_list = base.update_blocked_in_list
 local DO_NOT_COLLECT = false
 
@@ -69,14 +68,14 @@ end
 function methods:update_blocked()
     local any_cluster_healthy = choose_serving(self.clusters)
     local has_concurrency_limits = self.admission ~= base.UNLIMITED_ADMISSION
-    -- Concurrency limits need the set of available peers. Without limits, `available` is false, and no set is collected.
-    local available = has_concurrency_limits and {}
+    -- Only an upstream with concurrency limits needs the set of its available peers. For any other, this is false (DO_NOT_COLLECT).
+    local available_peers = has_concurrency_limits and {}
     local any_panic, total_available = false, 0
     for _, cluster in ipairs(self.clusters) do
         local other_clusters_take_over = any_cluster_healthy and not cluster.healthy
         local ready_peers_have_backup = other_clusters_take_over or cluster.draining_is_backup
         -- Only the peers of serving clusters add to the upstream's capacity.
-        local collect_into = cluster.serving and available or DO_NOT_COLLECT
+        local collect_into = cluster.serving and available_peers or DO_NOT_COLLECT
         local panic, available_count = update_blocked_in_list(cluster.ready, ready_peers_have_backup, collect_into)
         if available_count == 0 then -- No ready peer is available, so the draining peers take over.
             panic, available_count = update_blocked_in_list(cluster.draining, other_clusters_take_over, collect_into)
@@ -88,18 +87,18 @@ function methods:update_blocked()
             total_available = total_available + available_count
         end
     end
-    self:store_availability(any_panic, total_available, available)
+    self:store_availability(any_panic, total_available, available_peers)
 end
 
---- Report whether a peer has left the upstream. The balancer asks this after a failed try, because it retries more requests if their peer
--- is gone. When a whole cluster becomes unreachable, the daemon does not remove its peers, but marks them as down. So such peers count as
--- having left, too.
+--- Report whether a peer has left the upstream. The balancer asks this after a failed try, because it is more willing to retry if the peer
+-- is gone.
 function methods:has_left(address)
     local peer = base.peers_by_address(self)[address or ""]
     if not peer or peer.gone then -- a push has removed the peer
         return true
     end
-    -- A peer that is down but not blocked is still used, for lack of others.
+    -- When a whole cluster becomes unreachable, the daemon does not remove its peers, but marks them as down. Such a peer counts as having
+    -- left too. The exception is a peer that is not blocked, because it is still used for lack of others.
     return peer.down and peer.blocked
 end
 

@@ -1,13 +1,15 @@
 --- Tracks requests in the runtime state of an upstream (upstream/runtime.lua). It counts the requests in flight to each peer
 -- (endpoint), charges retries to the retry budget, and ejects peers that keep failing.
 --
--- A request can be included in two counts of requests in flight. It is in the upstream's count once it has been "admitted", which means
--- that it has passed the upstream's concurrency limit. It is in a peer's count during a "try", which is one attempt to send it to that
--- peer. The request's "mark", the value of $headgate_peer, records which counts must be decremented when a try or the request ends:
---   ""              none
---   "+"             the upstream's count
---   "10.0.0.1:80"   the count of the peer with that address
---   "+10.0.0.1:80"  both
+-- A request in flight can be counted twice:
+--   - for the upstream, once it is "admitted", which means that it has passed the upstream's concurrency limit
+--   - for a peer, during a "try", which is one attempt to send it to that peer
+--
+-- Both counts must be decremented later. So each request carries a "mark" in $headgate_peer, which says where it is counted:
+--   ""              nowhere
+--   "+"             for the upstream
+--   "10.0.0.1:80"   for the peer with that address
+--   "+10.0.0.1:80"  for both
 -- When the balancer gives up on a request, it appends a suffix that ends in "-", such as "t-" after a timeout. nginx.conf chooses the
 -- status of the error response by that suffix.
 --
@@ -48,7 +50,7 @@ _M.NO_HTTP = NO_HTTP
 --- Count a new request to a peer, unless that exceeds the peer's concurrency limit.
 -- @treturn boolean false if the peer is at its limit. The peer is then marked as full, so that it is not picked again.
 function runtime:enter(peer)
-    if not self.counts_per_peer then -- nothing needs the counts of this upstream's peers
+    if not self.counts_per_peer then -- Only concurrency limits and load-aware algorithms need these counts.
         return true
     end
     local counters = self.registry.counters
@@ -115,9 +117,10 @@ function runtime:exceeds_keepalive_share()
     return false
 end
 
---- Count the first try of a request. The retry budget limits retries to a percentage of the requests. nginx must know before a try whether
--- another try may follow, so the budget promises a retry in advance, and is charged only when the retry happens. The budget is created at
--- the upstream's first retry. Until then, self.budget is false, and every request is promised a retry.
+--- Count the first try of a request for the retry budget, which limits retries to a percentage of the requests.
+--
+-- nginx must know before a try whether another try may follow. So the budget promises a retry in advance, and is charged only when the
+-- retry happens. self.budget is false until the upstream's first retry. Up to then, every request is promised a retry.
 -- @treturn boolean whether the retry budget promises it a retry
 function runtime:began()
     self.requests = self.requests + 1
@@ -217,17 +220,18 @@ local function count_failure(self, peer)
     if self.ejection.off or peer.ejected_until then
         return
     end
-    self:set_watched(peer, true) -- makes count_success report the peer's next success, which ends the series of failures
+    self:set_watched(peer, true) -- Only for a watched peer does the next success reset the count of failures.
     local failures = self.registry.ejections:record_failure(key_of(self, peer))
     if failures >= self.ejection.failures then
         self:eject(peer, "failed " .. self.ejection.failures .. " times in a row")
     end
 end
 
---- Count a failure of a PAUSED peer. If a peer does not respond to probes, the hang detector ejects it, and sets peer.silence:
---   PAUSED  at first. The peer gets only the requests of its sticky sessions, in the hope that it recovers.
+--- Count a failure of a peer that seems to hang. The hang detector probes suspicious peers. It ejects one that does not respond, and tracks
+-- it in peer.silence:
+--   PAUSED  at first. The peer still gets the requests of its sticky sessions, in the hope that it recovers.
 --   HUNG    if it stays silent. The peer loses its sticky sessions too.
--- If even connecting to a PAUSED peer keeps failing, there is no point in waiting, so this function makes it HUNG at once.
+-- This function handles a PAUSED peer. If even connecting to it keeps failing, there is no point in waiting, so it becomes HUNG at once.
 local function count_failure_of_paused(self, peer)
     local registry = self.registry
     local connected = last_try_value(registry.get("upstream_connect_time")) ~= "-"
@@ -253,9 +257,10 @@ local function count_failed_try(self, peer)
     end
 end
 
---- Split a mark into two results: whether the request counts against the upstream's limit, and the address of the peer whose count
--- includes the request. For example, "+10.0.0.1:80" gives true and "10.0.0.1:80". If no peer's count includes the request, the
--- second result is "" or a suffix such as "t-". The callers need not check for that, because no peer has such an address.
+--- Split a mark into its two parts. For example, "+10.0.0.1:80" gives true and "10.0.0.1:80".
+-- @treturn boolean whether the request is counted for the upstream
+-- @treturn string the address of the peer for which it is counted. Without such a peer, this is "" or a suffix such as "t-", for which a
+-- lookup by address simply finds nothing.
 local function read_mark(mark)
     local admitted = byte(mark) == PLUS
     return admitted, admitted and sub(mark, 2) or mark
@@ -281,8 +286,8 @@ function runtime:mark(peer, mark)
 end
 
 --- Record a failed try when nginx asks for another peer.
--- @tparam string|nil address the peer to blame for the failure; nil if no peer is at fault. The count that is decremented is always
---   the one that the mark names.
+-- @tparam string|nil address the peer to blame for the failure; nil if no peer is at fault. Even then, the try's count is decremented,
+-- because the mark names its peer.
 -- @tparam number status the try's status
 -- @tparam string header_time $upstream_header_time
 -- @tparam string mark the request's current mark
@@ -389,8 +394,9 @@ function _M.finish(self, status, get)
     if peer then
         record_outcome(self, peer, status, get)
     end
-    -- To save time, the log phase calls finish() for successful requests only while there is something to record, such as the success of a
-    -- watched peer. This request may have ended that need, so recompute it. With counts_per_peer, the need never ends.
+    -- To save time, the log phase skips finish() for successful requests, unless the upstream has a count to decrement or a success to
+    -- record. This request may have been the last such case, so decide that again. An upstream with counts_per_peer always has counts to
+    -- decrement.
     if not self.counts_per_peer then
         self:update_log_phase_needs()
     end

@@ -26,12 +26,12 @@ end
 
 function _M.new(pdk)
     local check_password, users_of = passwords.checker(pdk)
-    -- The hook `early` says whether the method can run on the router's fast path. That path cannot add request headers, which
-    -- forwardPassword needs.
+    -- `early` returns true if the method can run while the request is still being routed, which saves an internal redirect in nginx. On
+    -- that fast path, it cannot add request headers, as forwardPassword must.
     local hooks = { early = function(conf) return not conf.forwardPassword end }
 
-    -- Prepare the method when a route is loaded. `entry` is the policy's entry on the route. `owner` is the level at which the policy
-    -- is attached, such as the Gateway or the route itself.
+    -- Prepare the method when a route is loaded. `entry` holds the policy's name and its `except` list. `owner` is the level at which the
+    -- policy is attached, such as the Gateway or the route itself.
     function hooks.build(conf, route, entry, owner)
         passwords.build(conf)
         local policy_namespace = entry.policy:match("^[^/]*") -- entry.policy is "namespace/name"
@@ -41,7 +41,8 @@ function _M.new(pdk)
         -- Report whether the request's Authorization header is meant for this policy, and must therefore be withheld. In two cases, the
         -- header is left for the backend, which may have passwords of its own:
         --   - The policy does not know the user.
-        --   - The policy exempts the request, and the route is in the policy's own namespace.
+        --   - The policy exempts the request, and the route is in the policy's own namespace. A route of another namespace must never
+        --     get the policy's passwords, not even on an exempt path.
         local function recognizes(r)
             local user = r.get("remote_user") -- the user name that nginx has parsed from the header
             if not user then

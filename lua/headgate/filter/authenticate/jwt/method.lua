@@ -13,16 +13,16 @@ local OTHER_ISSUER = require("headgate.filter.authenticate.token").OTHER_ISSUER
 
 local _M = { title = "a JSON Web Token" }
 
--- Each worker caches verified tokens. The cache holds about 4,000 tokens of 800 bytes. A cache key consists of a hash of the settings and
--- the end of the token. That hash changes when the daemon pushes other signing keys, which invalidates the cached tokens at once. But a
--- worker can also fetch new keys from the identity provider by itself. The TTL limits how long a token with a withdrawn key is accepted
--- then.
+-- Each worker caches verified tokens. When the daemon pushes other signing keys, the cache keys change, so the old entries stop matching at
+-- once. But a worker can also fetch new signing keys by itself. In that case, only this TTL ends the use of a token whose key was
+-- withdrawn.
 local CACHE_TTL_SECONDS = 60
-local CACHE_BYTES = 8 * 1024 * 1024
--- The end of the token is enough for the cache key, because it belongs to the signature. On a hit, the whole token is compared.
+local CACHE_BYTES = 8 * 1024 * 1024 -- about 4,000 tokens of 800 bytes
+-- A cache key consists of a hash of the settings and the end of the token. The end is enough, because it belongs to the signature. On a
+-- hit, the whole token is compared.
 local LAST_24_CHARACTERS = -24 -- as a start index for sub()
--- The cache takes a version of the configuration with each call, and drops its entries when that version changes. The hash in the cache key
--- makes this unnecessary here, so the version never changes.
+-- Each call to the cache takes a version number, and a new number empties the cache. That is not needed here, because new settings already
+-- lead to new cache keys.
 local FIXED_VERSION = 0
 local CHALLENGE = 'Bearer realm="headgate"'
 local RETRY_AFTER = { [429] = 1, [503] = 5 } -- seconds, by HTTP status
@@ -91,8 +91,8 @@ function _M.new(pdk)
         for _, claim in ipairs(conf.optionalClaims or {}) do
             conf.optional[claim] = true
         end
-        -- The token's header goes on to the backend, whose response may depend on it. The cache filter reads route.credentials, and treats
-        -- the headers in that set as credentials.
+        -- The token's header goes on to the backend, whose response may depend on it. Listing the header in route.credentials keeps the
+        -- response cache from serving one user's response to another.
         if conf.header then
             route.credentials = route.credentials or {}
             route.credentials[conf.header] = true
@@ -114,7 +114,7 @@ function _M.new(pdk)
             return nil, { status = 503 }
         end
         local token = credential:sub((scheme_end or 0) + 1)
-        local claims, why, status = providers.verify(provider, token, conf.audiences, r, conf)
+        local claims, why, status = providers.verify(provider, token, conf.audiences, r, conf) -- status is 401, 429 or 503 on failure
         if claims then
             if conf.trustEmail then -- the policy treats every email address from this provider as verified
                 claims.email_verified = true

@@ -85,8 +85,8 @@ local function quote_for_log(description)
     return ' (the provider says "' .. sanitized .. '")'
 end
 
---- Return the scopes that an attempt requests, separated by spaces. The first attempt requests conf.scopes. If the provider rejects
--- them, the second attempt has fallback = 1 and requests conf.fallbackScopes[1], and so on.
+--- Return the scopes that an attempt requests, separated by spaces. The first attempt requests conf.scopes. If the provider rejects them,
+-- further attempts try the entries of conf.fallbackScopes in turn, and attempt.fallback is the index of the current entry.
 local function scopes_of(conf, provider, attempt)
     local scopes = conf.scopes
     if attempt.fallback and conf.fallbackScopes then
@@ -256,9 +256,8 @@ function _M.new(deps)
         -- Limit the failed exchanges per client IP. Use only the first 8 bytes of the address, because an IPv6 client controls a whole /64.
         local client_ip_prefix = unmap_ipv4(r.get("binary_remote_addr")):sub(1, 8)
         local rate_key = "oidc " .. conf.policy .. " " .. conf.id .. client_ip_prefix
-        -- Only failed exchanges count towards the limit, but a client that is over the limit must not reach the provider. So count this
-        -- request to see whether it is allowed, and refund it at once. It is counted again below if the exchange fails. conf.failures is
-        -- the shared store that holds the counts.
+        -- A client that is over the limit must not reach the provider. To find out, take one request from its allowance, and give it back
+        -- at once, because only failed exchanges count. conf.failures is the shared store with the counts.
         if not rate.take(conf.failures, rate_key, BAD_CODE_LIMIT, deps.now()) then
             return nil, { why = "too many logins from this address have failed", status = 429 }
         end
@@ -338,26 +337,26 @@ function _M.new(deps)
 
     -- Create the session for a verified callback, and redirect the browser to the page that it first requested.
     local function complete_attempt(conf, r, attempt, args)
-        local rechecked = rechecked_session(conf, r, attempt)
+        local old_session = rechecked_session(conf, r, attempt)
         -- If the provider has refused the scopes, start again with the next set of scopes.
         local fallback = next_fallback_index(conf, attempt, args)
         if fallback then
             return redirect_to_provider(conf, r,
-                { target = attempt.target, session = rechecked, fallback = fallback })
+                { target = attempt.target, session = old_session, fallback = fallback })
         end
         local provider = deps.providers.get(conf.provider, r)
         local tokens, failure = exchange_code(conf, provider, r, attempt, args)
         local session
         if tokens then
             -- A recheck keeps the ID and the start time of its session. A new login gets new ones.
-            local base_session = rechecked or { id = seal.random(12), began = ngx.time() }
-            -- client.build_session verifies the tokens and builds the new session. Its last argument must have the fields of base_session,
-            -- and also the nonce that the ID token must contain. The metatable combines the two without changing base_session.
+            local base_session = old_session or { id = seal.random(12), began = ngx.time() }
+            -- client.build_session verifies the tokens and builds the new session. It reads the fields of base_session from its last
+            -- argument, and also the nonce that the ID token must contain. The metatable adds the nonce without changing base_session.
             local base_with_nonce = setmetatable({ nonce = attempt.nonce }, { __index = base_session })
             session, failure = client.build_session(conf, provider, r, tokens, base_with_nonce)
         end
         if not session and attempt.recheck then
-            return handle_failed_recheck(conf, r, attempt, rechecked, failure)
+            return handle_failed_recheck(conf, r, attempt, old_session, failure)
         elseif not session then
             return show_failure(conf, r, attempt, failure)
         end
@@ -369,7 +368,7 @@ function _M.new(deps)
                 .. "%d; forward fewer claims or tokens, have the provider send fewer groups, or "
                 .. "raise http.largeHeaderBufferSize"):format(length, conf.max_cookie_bytes) })
         end
-        if not rechecked then
+        if not old_session then
             count_success(conf, session)
         end
         sessions.send(conf, r, session, cookie_value)

@@ -26,8 +26,8 @@ local _M = {}
 local TRIM_ABOVE_BYTES = 2048
 -- cjson writes only 14 digits, so it would round numbers of this size or more.
 local PRECISION_LIMIT = 1e14
--- conf.max_cookie_bytes limits the size of a session, and leaves part of the Cookie header free for the application's cookies. The hint may
--- take this many bytes of that free part. That is safe, because the browser sends the hint only to the logout path.
+-- The session and the hint together may exceed conf.max_cookie_bytes by this much. These bytes come out of the room in the Cookie header
+-- that is left for the application's cookies. That is safe, because the browser sends the hint only to the logout path.
 local HINT_EXTRA_BYTES = 1024
 local EMPTY = {}
 
@@ -42,8 +42,8 @@ function _M.prepare(conf, max_header_bytes)
     }
     local domain = conf.cookieDomain
     if domain then
-        -- The browser sends these cookies to all hosts of the domain, even those without a login, whose backends must not see them. The
-        -- proxy hides only cookies whose names begin with SESSION_PREFIX. So unlike the host's hint, the domain's hint has that prefix too.
+        -- The browser sends these cookies to all hosts of the domain, even to those without a login. Their backends must not see the
+        -- cookies, and the proxy hides only names that begin with SESSION_PREFIX. So both names of this pair begin with it.
         local prefix = SESSION_PREFIX .. domain .. "-"
         conf.domain_cookies = {
             domain = domain,
@@ -112,8 +112,8 @@ end
 -- true if the whole claim is needed, or else to the set of needed values, for example { email = true, groups = { admins = true } }.
 function _M.used_claims(conf, r)
     local used = {}
-    -- r:routes_with_paths("authenticate") returns the host's routes that have an OIDC login. Such a route shares this session if it uses
-    -- the same policy, which route.claims_from then has as a key.
+    -- Visit the host's routes that have an OIDC login. route.claims_from has a key for each policy that supplies or uses claims on the
+    -- route. If our policy is among them, the route shares this session.
     for _, route in ipairs(r:routes_with_paths("authenticate")) do
         local shares_session = route.claims_from[conf.policy]
         local used_by_route = shares_session and claims.needed_by(route)
@@ -152,8 +152,8 @@ function _M.seal(conf, r, session)
     if #value > TRIM_ABOVE_BYTES and not session.domain then
         local used_claims = _M.used_claims(conf, r)
         local kept_claims = claims.reduce(session.claims, used_claims)
-        -- session.info must keep saying which claims came from userinfo, but reduce() may have changed their names. For example, if a
-        -- policy uses only "address.country", a claim of that name replaces "address". It came from userinfo if "address" did.
+        -- reduce() may rename claims, so rebuild session.info for the new names. For example, a policy uses only "address.country", and a
+        -- claim of that name replaces "address". The new claim counts as coming from userinfo if "address" did.
         local from_userinfo = {}
         for name in pairs(kept_claims) do
             local top_level_name = claims.outermost(session.claims, name)
@@ -210,6 +210,7 @@ end
 -- cookie.
 function _M.send_id_token(conf, r, session, sealed_session, id_token)
     local cookie = cookie_pair_for_session(conf, session).hint
+    -- The hint is an encrypted list whose only element is the ID token.
     local hint = seal.encrypt(conf.secret, _M.associated_data(conf, r, "hint", session.domain), { id_token })
     local id_token_in_session = (session.tokens or EMPTY).idToken
     -- Send no hint if the session already contains the ID token, or if both cookies together would make the Cookie header too long.
