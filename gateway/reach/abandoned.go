@@ -10,9 +10,6 @@ import (
 // A pod that leaves its Service keeps its open connections, so that it can finish its work. If its node is dead, nobody ever closes
 // them. This file finds such "abandoned" endpoints, and the VIP process (headgate's privileged network process) then resets their
 // connections. An endpoint is abandoned only if the cluster has removed it and this host's probes of its node fail.
-//
-// The Planner decides how this host reaches the pods of each node. p.input is the input of the current planning run, and p.abandoned maps
-// each abandoned address to the time at which its entry expires.
 
 const (
 	// deadBeforeReset is how long a node must be unreachable, so that connections survive a short network fault.
@@ -45,17 +42,18 @@ func (p *Planner) recordRemoval(n *node, settings *BackendSettings, e Endpoint) 
 	n.removedEndpoints = append(n.removedEndpoints, removedEndpoint{address: e.Address, nodePort: settings.NodePort, removedAt: p.input.Now})
 }
 
-// findAbandoned returns the removed endpoints on dead nodes, and the NodePorts that led to them.
+// findAbandoned returns the removed endpoints on dead nodes, and the NodePorts that led to them. It keeps them in p.abandoned, each with
+// the time at which its entry expires.
 //
-// It must run before updateFreeze, because it needs node.lostSince, the start of the node's outage. A node behind a router is probed only
-// through its endpoints. When its last endpoint is removed, nothing is known about the node any more, and updateFreeze clears lostSince.
+// It needs n.lostSince, the start of a node's outage, and so must run before updateFreeze recomputes that field. A node behind a router is
+// probed only through its endpoints. Once its last endpoint is removed, nothing is known about the node, and updateFreeze clears the field.
 func (p *Planner) findAbandoned() []netip.AddrPort {
 	for _, n := range p.nodeList {
 		// Forget the removals that are older than removalRetention. The list is ordered oldest first.
 		for len(n.removedEndpoints) > 0 && p.input.Now.Sub(n.removedEndpoints[0].removedAt) > removalRetention {
 			n.removedEndpoints = n.removedEndpoints[1:]
 		}
-		// n.lostSince, which isSurelyDead reads, is still from the previous plan. So also check that the node has not come back since then.
+		// isSurelyDead goes by n.lostSince, which is still from the previous plan. So first check that the node has not come back since then.
 		if len(n.removedEndpoints) > 0 && p.liveness(n) != Up && p.isSurelyDead(n) {
 			p.abandonRemovals(n)
 		}
@@ -75,8 +73,7 @@ func (p *Planner) isSurelyDead(n *node) bool {
 	if n.lostSince.IsZero() {
 		return false
 	}
-	// The cause may be local if this host's link is down, or if most nodes were lost at the same moment. In the second case,
-	// keepsLastGoodState is true, and the planner does not act on the failed probes yet.
+	// The cause may be local if this host's link is down, or if most nodes were lost at the same moment (keepsLastGoodState).
 	if n.linkDown || p.keepsLastGoodState(n) {
 		return false
 	}

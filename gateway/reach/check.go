@@ -7,26 +7,23 @@ import (
 	"time"
 )
 
-// probeState is the state of one reachability probe: it tests whether this host reaches one node's pods by one method, such as a route
-// or a NodePort. A single pod may be blocked by a NetworkPolicy, so the probe tries other pods until one accepts. It uses three lists:
-//   - The candidates are all addresses that it may try, for example the 40 pods of a node.
-//   - The sample is the start of that list, for example 12 pods of different Services. It is tried without pauses.
-//   - The targets are the (at most 3) candidates to which the prober opens TCP connections in the current round.
+// probeState is the state of one reachability probe: it tests whether this host reaches one node's pods by one method, such as a route or a
+// NodePort. This file opens no connections. The Planner chooses the addresses, a separate prober tries them in rounds, and the results come
+// back in p.input.Probes.
 //
-// This file opens no connections. The Planner chooses the targets, a separate prober tries them, and the results come back in
-// p.input.Probes. A key that is added to p.recheck asks the prober to repeat that probe at once.
-//
-// There are two levels of success. The prober reports a probe as up if a target responds at all, even with a TCP reset. But a firewall on
-// the way can send a reset too, so only an accepted connection proves that a pod was reached. Until one is accepted, the Planner keeps
-// changing the targets. That is called searching.
+// A single pod may be blocked by a NetworkPolicy, so the probe tries other pods until one accepts. For example, a node has 40 pods:
+//   - All 40 are candidates.
+//   - The first 12, which belong to different Services, are the sample. The probe tries them without pauses.
+//   - In each round, 3 of the candidates are the targets, to which the prober opens TCP connections.
 type probeState struct {
-	key        ProbeKey
-	candidates []netip.AddrPort // in the order in which they are tried
-	targets    []netip.AddrPort // shared with the prober, so never modified in place
-	stale      bool             // the candidates may have changed
-	sampleSize int              // the sample is candidates[:sampleSize]
-	failed     []netip.AddrPort // the part of the sample that has been tried since the last accepted connection
-	// everAccepted is set once a target has accepted a connection.
+	key            ProbeKey
+	candidates     []netip.AddrPort // in the order in which they are tried
+	targets        []netip.AddrPort // shared with the prober, so never modified in place
+	stale          bool             // the candidates may have changed
+	sampleSize     int              // the sample is candidates[:sampleSize]
+	failedInSample []netip.AddrPort // the addresses of the sample that have not accepted, since the last accepted connection
+	// everAccepted is set once a target has accepted a connection. That is stronger than result.Up, for which a TCP reset is enough. A
+	// firewall on the way can send a reset too, so only an accepted connection proves that a pod was reached.
 	everAccepted bool
 	// rejected is set when the node rejects a connection with an ICMP error, and stays set until the probe is up. It cannot be read from the
 	// last round alone: a node sends only one ICMP error per second, so the rounds in between just time out.
@@ -64,7 +61,7 @@ func (probe *probeState) searching() bool {
 	if probe.acceptedInLastRound() {
 		return !probe.result.Up // The prober changes its verdict only after several rounds.
 	}
-	return len(probe.failed) < probe.sampleSize
+	return len(probe.failedInSample) < probe.sampleSize
 }
 
 func without(list, others []netip.AddrPort) []netip.AddrPort {
@@ -100,12 +97,12 @@ func (p *Planner) setCandidates(probe *probeState, key ProbeKey, endpoints []nod
 	probe.key = key
 	probe.stale = false
 	probe.candidates, probe.sampleSize = candidatesOf(endpoints)
-	probe.failed = intersect(probe.failed, probe.candidates[:probe.sampleSize])
+	probe.failedInSample = intersect(probe.failedInSample, probe.candidates[:probe.sampleSize])
 	if slices.Equal(oldCandidates, probe.candidates) {
 		return
 	}
-	// If the probe has no result yet, or already reaches pods, keep the targets that are still candidates. setTargets takes only the first few
-	// addresses of its list, so the appended candidates just fill the free places.
+	// The candidates have changed. If the probe has no result yet, or already reaches pods, disturb it as little as possible: keep the targets
+	// that are still candidates. setTargets takes only the first 3 addresses, so the appended candidates just fill the free places.
 	wasTried := len(probe.result.Attempts) > 0
 	reachesPods := probe.result.Up && probe.everAccepted
 	if !wasTried || reachesPods {
@@ -117,7 +114,7 @@ func (p *Planner) setCandidates(probe *probeState, key ProbeKey, endpoints []nod
 	// Only a target that has just accepted a connection goes before them.
 	accepting := intersect(probe.acceptingTargets(), probe.candidates)
 	newCandidates := without(probe.candidates, oldCandidates)
-	p.recheck = append(p.recheck, key)
+	p.recheck = append(p.recheck, key) // asks the prober to run the next round at once
 	p.setTargets(probe, slices.Concat(accepting, newCandidates, probe.candidates))
 }
 
@@ -197,7 +194,7 @@ func (p *Planner) evaluateProbe(probe *probeState) State {
 	}
 	if probe.acceptedInLastRound() {
 		probe.everAccepted = true
-		probe.failed = nil
+		probe.failedInSample = nil
 	} else {
 		p.rotateTargets(probe)
 	}
@@ -212,8 +209,8 @@ func (p *Planner) evaluateProbe(probe *probeState) State {
 func (p *Planner) rotateTargets(probe *probeState) {
 	sample := probe.candidates[:probe.sampleSize]
 	for _, a := range probe.result.Attempts {
-		if slices.Contains(sample, a.Target) && !slices.Contains(probe.failed, a.Target) {
-			probe.failed = append(probe.failed, a.Target)
+		if slices.Contains(sample, a.Target) && !slices.Contains(probe.failedInSample, a.Target) {
+			probe.failedInSample = append(probe.failedInSample, a.Target)
 		}
 	}
 	isAttemptOn := func(a Attempt, target netip.AddrPort) bool { return a.Target == target }
@@ -221,7 +218,7 @@ func (p *Planner) rotateTargets(probe *probeState) {
 		return // the result is for earlier targets, so wait for the next round
 	}
 	if probe.searching() {
-		untried := without(sample, probe.failed)
+		untried := without(sample, probe.failedInSample)
 		p.setTargets(probe, append(untried, probe.candidates...))
 		// While a probe is up, the prober waits a whole interval between rounds. If the probe is up only because of TCP resets, that wait would
 		// slow down the search, so ask for the next round at once.
@@ -235,7 +232,7 @@ func (p *Planner) rotateTargets(probe *probeState) {
 	if len(probe.candidates) <= MaxProbeTargets {
 		return // All candidates are targets already.
 	}
-	if p.waitingUntil(probe.nextRotation) { // also schedules a new plan for that time
+	if p.waitingUntil(probe.nextRotation) { // true while that time is in the future; also schedules a new plan for it
 		return
 	}
 	// Continue after the last target, and wrap around at the end of the candidates.

@@ -34,8 +34,8 @@ type Peer struct {
 	// OnlyPod is the pod's address if this NodePort forwards to exactly one pod. Session affinity then binds a session to the pod instead of
 	// the node.
 	//
-	// Release 0.3 bound all sessions to the node, and those sessions must stay valid. So OnlyPod is left empty for ordinary NodePorts. It is
-	// set only for a NodePort that headgate has created itself, and in clusters with overlapping pod networks.
+	// OnlyPod is set only for a NodePort that headgate has created itself, and in clusters with overlapping pod networks. For other NodePorts,
+	// release 0.3 has bound the sessions to the node, and those sessions must stay valid.
 	OnlyPod netip.AddrPort `json:"-"`
 
 	ambiguous bool // another cluster may have a pod at this address, so it must never be used
@@ -44,8 +44,8 @@ type Peer struct {
 // Choose picks the peers of a backend (a Service port) from the probe results in the table. For example, a pod at 10.244.1.7:8080 is used
 // directly while the probes of its node's pods succeed. Otherwise its node's NodePort, such as 192.0.2.11:30080, replaces it.
 //
-// A peer is "ready" if its pod is not draining. A ready peer that is Pending, because it has no probe result yet, is used only while no
-// ready peer is Up.
+// The State of a peer is Up or Down, or Pending while it has no probe result. A Pending peer is used only while no ready peer is Up.
+// "Ready" means that the pod is not draining.
 func (t *Table) Choose(b *Backend) Choice {
 	peers := make([]Peer, len(b.Endpoints))
 	for i, e := range b.Endpoints {
@@ -55,7 +55,7 @@ func (t *Table) Choose(b *Backend) Choice {
 	choice := Choice{UnreachedNodes: t.liveNodesWithUnreachablePods(peers)}
 	// If the pods of a node cannot be reached, the NodePort of any other node still forwards to them, unless externalTrafficPolicy is Local.
 	if len(choice.UnreachedNodes) > 0 && b.allowsNodePort() && !b.HasLocalTrafficPolicy {
-		noReadyPeerWorks := t.bestReadyRank(peers) == Down.rank()
+		noReadyPeerWorks := t.bestReadyRank(peers) == Down.rank() // even the best one is Down
 		if noReadyPeerWorks {
 			peers = append(peers, t.sparePeers(b)...) // the NodePorts of the "spare" nodes, a few healthy nodes that are kept as a fallback
 		}
@@ -119,7 +119,7 @@ func (t *Table) podPeer(b *Backend, e Endpoint) Peer {
 // isPodUnlikelyToRespond reports whether a pod without a probe result will probably turn out to be unreachable, so that its NodePort is the
 // better choice for now. podNode is nil if the pod's node is unknown.
 func (t *Table) isPodUnlikelyToRespond(pod Peer, podNode *NodeState) bool {
-	// AllProbesFail means that no pod on any node has responded so far.
+	// AllProbesFail, in both branches below, means that no pod on any node has responded so far.
 	if podNode == nil {
 		isSurelyPod := pod.Node != "" // An endpoint without a node name may be any server.
 		return isSurelyPod && t.AllProbesFail
@@ -143,8 +143,8 @@ func (t *Table) peerFor(b *Backend, e Endpoint) Peer {
 		return pod
 	}
 	ipFamily := familyOf(e.Address.Addr())
-	// The pod IP is not the best choice, but the node's own NodePort cannot be used either without the node's address. If the NodePorts of the
-	// spare nodes can forward to the pod, mark the pod as down. Choose then adds those NodePorts if no other peer works.
+	// The pod should be reached through a NodePort, but its node's address is unknown. The NodePort of a spare node can forward to the pod
+	// too, unless externalTrafficPolicy is Local. In order to get that fallback from Choose, mark the pod as down.
 	if n == nil || !n.Addresses[ipFamily].IsValid() {
 		if len(t.SpareNodes) > 0 && !b.HasLocalTrafficPolicy {
 			pod.State = Down
@@ -166,8 +166,8 @@ func nodePortPeer(b *Backend, pod Peer, n *NodeState) Peer {
 		Node: pod.Node, Pod: pod.Pod, Weight: pod.Weight, Draining: pod.Draining,
 	}
 	// With externalTrafficPolicy Local, the NodePort leads to this very pod. mergeNodePorts clears OnlyPod if the node has more pods.
-	createdByHeadgate := b.UsesCompanion
-	podNetworksOverlap := n.RequiresProbe
+	createdByHeadgate := b.UsesCompanion  // A companion is a NodePort Service that headgate adds for the same pods.
+	podNetworksOverlap := n.RequiresProbe // set if another cluster has, or had, the same pod addresses
 	if b.HasLocalTrafficPolicy && (createdByHeadgate || podNetworksOverlap) {
 		peer.OnlyPod = pod.Address
 	}
@@ -228,8 +228,9 @@ func (t *Table) dedupeDualStack(b *Backend, peers []Peer) []Peer {
 		preference4 := t.preference(out[i])
 		preference6 := t.preference(v6)
 		tied := preference4 == preference6
-		// The tie is guesswork if neither address is probed, and the host has at best a default route to them.
+		// A tie is guesswork if the addresses are never probed (WayDirect), and the host has at best a default route to them.
 		familyIsGuesswork := tied && preference4 <= preferenceDefaultRoute && v6.Way == WayDirect
+		// If neither case applies, the IPv4 peer stays, and the IPv6 peer is dropped.
 		switch {
 		case familyIsGuesswork:
 			out = append(out, v6) // it is unknown which family works, so keep both and rely on retries

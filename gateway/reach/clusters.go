@@ -112,7 +112,8 @@ func (p *Planner) separateClusters(clusters []*cluster) {
 	}
 }
 
-// recordPodNetworks completes p.podNetworks with the pod CIDRs of each cluster. It runs after the unsafe CIDRs have been dropped.
+// recordPodNetworks completes p.podNetworks with the pod CIDRs of each cluster. It runs after assignBlocks has dropped the CIDRs to which a
+// route is forbidden.
 func (p *Planner) recordPodNetworks() {
 	if p.podNetworks == nil { // there is only one cluster
 		return

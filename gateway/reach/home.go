@@ -14,17 +14,16 @@ import (
 //
 // For example, the home cluster has a database at 10.9.0.5 as a backend. If a Node of another cluster declared the block 10.9.0.0/24,
 // the route to that block would send the database's traffic to that node. The Planner, which decides the routes, refuses such a block.
-// p.input is its current input.
 
 // isHome reports whether c is the home cluster. The qualifier is the prefix of a cluster's node names, and only the home cluster has none.
 func (c *cluster) isHome() bool { return c.qualifier == "" }
 
-// updateHomeServers updates p.homeBackendIPs, and reports whether that list has changed. It holds the "home servers", which are the home
-// cluster's backend addresses that are not pods. They come from two sources: the endpoints of a Backend (a Service port with its
-// EndpointSlices), and the upstreams without EndpointSlices. before is the previous input.
+// updateHomeServers updates p.homeServers, and reports whether that list has changed. It holds the home cluster's backend addresses that
+// are not pods, such as the database above. They come from two sources: the endpoints of a Backend (a Service port with its
+// EndpointSlices), and the upstreams without EndpointSlices. before is the planner's previous input, and p.input is the current one.
 func (p *Planner) updateHomeServers(before *Input) bool {
 	if len(p.input.Snapshot.Clusters) == 0 { // there is only one cluster
-		p.homeBackendIPs = nil
+		p.homeServers = nil
 		return false
 	}
 	// Rebuild the list only if a second cluster has just been added, or if a changed upstream or backend has different servers than before.
@@ -47,8 +46,8 @@ func (p *Planner) updateHomeServers(before *Input) bool {
 	}
 	slices.SortFunc(servers, netip.Addr.Compare)
 	servers = slices.Compact(servers)
-	changed := !slices.Equal(servers, p.homeBackendIPs)
-	p.homeBackendIPs = servers
+	changed := !slices.Equal(servers, p.homeServers)
+	p.homeServers = servers
 	return changed
 }
 
@@ -81,28 +80,28 @@ func (in *Input) externalPeers(u *model.Upstream) (servers []netip.Addr) {
 // that is not a pod, and otherwise "".
 func (p *Planner) hijackReason(to netip.Prefix) string {
 	// The list is sorted, so the addresses inside the prefix are adjacent.
-	at, _ := slices.BinarySearchFunc(p.homeBackendIPs, to.Addr(), netip.Addr.Compare)
-	for ; at < len(p.homeBackendIPs) && to.Contains(p.homeBackendIPs[at]); at++ {
+	at, _ := slices.BinarySearchFunc(p.homeServers, to.Addr(), netip.Addr.Compare)
+	for ; at < len(p.homeServers) && to.Contains(p.homeServers[at]); at++ {
 		// If the address is in a pod block of the home cluster, the two clusters merely have overlapping pod networks. separateClusters handles
 		// that case.
-		if _, isPod := p.home.podCIDRs.find(singleIPPrefix(p.homeBackendIPs[at])); !isPod {
-			return fmt.Sprintf("it covers %s, which the home cluster uses as a backend", p.homeBackendIPs[at])
+		if _, isPod := p.home.podCIDRs.find(singleIPPrefix(p.homeServers[at])); !isPod {
+			return fmt.Sprintf("it covers %s, which the home cluster uses as a backend", p.homeServers[at])
 		}
 	}
 	return ""
 }
 
-// dropNodesInHomeBlocks disables each node of another cluster whose own address lies in a pod block of the home cluster. The planner
-// refuses any route that covers a node's address. So by declaring such an address, a Node could take away the route to the home cluster's
-// block.
+// dropNodesInHomeBlocks disables each node of another cluster whose own address lies in a pod block of the home cluster.
+//
+// For example, such a Node declares the address 10.244.1.5, and the home cluster has the block 10.244.1.0/24. The planner refuses any route
+// that covers a node's address, so the home cluster would lose its route to that block.
 func (p *Planner) dropNodesInHomeBlocks() {
 	if p.home.overlappingCluster != "" { // the home cluster's pod network overlaps an earlier cluster's, so it has no routes to lose
 		return
 	}
 	for _, n := range p.nodeList {
-		// accessByFamily has one entry for each IP family, with the node's address and this host's route to it. An address on a network that this
-		// host is directly connected to is always accepted.
-		for _, access := range n.accessByFamily {
+		for _, access := range n.accessByFamily { // for each IP family, the node's address and this host's route to it
+			// An address on a network that this host is directly connected to is always accepted.
 			if n.cluster.isHome() || !access.address.IsValid() || access.routeToNode.connected {
 				continue
 			}
@@ -121,8 +120,8 @@ func (p *Planner) dropNodesInHomeBlocks() {
 	}
 }
 
-// updateOtherNodes rebuilds p.isNodeOfOtherCluster, which says for a node's address whether the node is outside the home cluster.
-func (p *Planner) updateOtherNodes() {
+// indexNodesOfOtherClusters rebuilds p.isNodeOfOtherCluster, which says for a node's address whether the node is outside the home cluster.
+func (p *Planner) indexNodesOfOtherClusters() {
 	isOfOtherCluster := map[netip.Addr]bool{}
 	// A route that the plan has dropped stays installed for a while ("draining"), and may lead to a node that has been deleted. Keep the
 	// previous entry for its next hop.

@@ -7,8 +7,7 @@ import (
 )
 
 // The Planner decides which kernel routes this host needs to reach the pods. A Route leads to a prefix (To) through a node (Via), for
-// example to 10.244.1.0/24 through 192.0.2.11. It is "on-link" if it needs no tunnel. The planner's input has the options, the current
-// time, and the routes that were observed on the host. This file delays the removal of the routes that a new plan has dropped.
+// example to 10.244.1.0/24 through 192.0.2.11. This file delays the removal of the routes that a new plan has dropped.
 
 // drainingRoute is an installed IP route to pods that the plan no longer contains, for example because its Node was deleted. The planner
 // checks once per drain period (Options.RouteDrainTime) whether endpoints still depend on the route. It removes the route after two checks
@@ -52,7 +51,8 @@ func (p *Planner) adoptInstalledRoutes() {
 		if p.routeOwners[to] != nil { // the plan already contains the route
 			continue
 		}
-		// Until the VIP process responds, the list comes from the kernel, and only routes without a tunnel are adopted.
+		// Until the VIP process responds, the list comes directly from the kernel. From that list, adopt only the routes without a tunnel
+		// ("on-link").
 		if vipProcessResponded || state.Route.isOnLink() {
 			p.drainingRoutes[to] = &drainingRoute{route: state.Route}
 		}
@@ -87,7 +87,7 @@ func (p *Planner) removeDrainedRoutes() {
 	for to, draining := range due.values {
 		isFirstCheck := draining.nextCheck.IsZero()
 		// Until the proxy has applied the latest plan, it may still send requests to the endpoints of an earlier plan. The route then counts as
-		// needed. At the first check, the route has only just been dropped, so the proxy is not asked about.
+		// needed. The first check never removes a route, so it leaves this question to the second one.
 		proxyIsBehind := !isFirstCheck && !p.input.LastPlanIsApplied
 		keep := needed[to] || proxyIsBehind
 		// Remove a route only if it was unneeded at two consecutive checks, which are one drain period apart.
@@ -120,8 +120,8 @@ func (p *Planner) isHarmful(r Route) bool {
 	if p.isNodeOfOtherCluster[r.Via] && p.hijackReason(r.To) != "" {
 		return true
 	}
-	// The destination may lie in the pod CIDR of another node than the next hop, for example because the CIDR was reassigned. The route does
-	// harm as soon as that node, the owner, has endpoints there.
+	// The destination may belong to another node than the next hop. For example, the route leads to 10.244.1.0/24 via node a, but that pod
+	// CIDR has been reassigned to node b, the owner. The route does harm as soon as b has endpoints there.
 	_, owner := p.nodesByBlock.find(r.To)
 	if owner == nil || slices.Contains(owner.addresses, r.Via) {
 		return false

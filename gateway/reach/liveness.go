@@ -11,10 +11,6 @@ import (
 // This file decides which nodes are alive, from their ARP or NDP (neighbour) state and from probes. If most nodes are lost at once,
 // the fault is probably this host's. The planner then "freezes": it keeps the last good state of these nodes.
 // For example, if 8 of 10 ready nodes stop responding together, their pods stay in use. If only 2 do, their pods are marked as down.
-//
-// In each IP family, a node's pod addresses form two groups ("paths"). The host-routed path has the addresses to which this host already
-// has exact routes. The managed path has those for which headgate may add routes. Each path has a recurring TCP probe (path.check), and the
-// node's NodePorts have a third probe.
 
 // lossWindow allows for the delay in detecting failures. Two nodes that fail at the same moment may be detected up to lossWindow plus
 // one probe interval apart.
@@ -42,7 +38,7 @@ func (p *Planner) addressesToWatch() []netip.Addr {
 			continue
 		}
 		for f := range familyCount {
-			// Only an address on a directly connected network has a neighbour state.
+			// neighbour is the node's address on a directly connected network. Only such an address has an ARP or NDP state.
 			if a := n.accessByFamily[f].neighbour; a.IsValid() {
 				list = append(list, a)
 			}
@@ -52,7 +48,7 @@ func (p *Planner) addressesToWatch() []netip.Addr {
 	return slices.Compact(list)
 }
 
-// readNeighbours updates a node from the kernel's neighbour states. It counts as dead if it ignores ARP or NDP in some IP family, and
+// readNeighbours updates a node from the kernel's neighbour states. The node counts as dead if it ignores ARP or NDP in some IP family, and
 // answers in none.
 func (p *Planner) readNeighbours(n *node) {
 	alive := false
@@ -68,9 +64,10 @@ func (p *Planner) readNeighbours(n *node) {
 		if state == NeighbourDead && !n.hasAnsweredARP && p.answersOverExistingRoutes(n) {
 			state = NeighbourUnknown
 		}
-		// The node was silent until now, and may be back. So forget that its pods were down, and let the probes decide again.
+		// The node was silent until now, and may be back. So forget that its pods were down, and let the probes decide again. The pods form two
+		// "paths": headgate may add routes for the managed one, and the host already has routes for the other.
 		if n.ignoresARP[f] && state != NeighbourDead {
-			n.hostRoutedPath(f).state = Pending
+			n.unmanagedPath(f).state = Pending
 			n.managedPath(f).state = Pending
 		}
 		n.ignoresARP[f] = state == NeighbourDead
@@ -86,7 +83,7 @@ func (p *Planner) readNeighbours(n *node) {
 func (p *Planner) answersOverExistingRoutes(n *node) bool {
 	for i := range n.paths {
 		path := &n.paths[i]
-		if path.check.active() && !path.wantsManagedRoutes && p.input.Probes[path.check.key].Up {
+		if path.tcpProbe.active() && !path.wantsManagedRoutes && p.input.Probes[path.tcpProbe.key].Up {
 			return true
 		}
 	}
@@ -104,12 +101,12 @@ func (p *Planner) liveness(n *node) State {
 		if p.input.Observed.Neighbours[n.accessByFamily[f].neighbour] == NeighbourAlive {
 			return Up
 		}
-		for _, podPath := range []*podPath{n.hostRoutedPath(f), n.managedPath(f)} {
-			probedUp := podPath.state == Up && podPath.check.active()
-			anyUp = anyUp || probedUp || podPath.nodeRejectsConnections() // a node that rejects connections is alive, too
-			anyDown = anyDown || podPath.state == Down
+		for _, path := range []*podPath{n.unmanagedPath(f), n.managedPath(f)} {
+			probedUp := path.state == Up && path.tcpProbe.active()
+			anyUp = anyUp || probedUp || path.nodeRejectsConnections() // a node that rejects connections is alive, too
+			anyDown = anyDown || path.state == Down
 		}
-		if n.nodePortChecks[f].active() {
+		if n.nodePortProbes[f].active() {
 			state := n.state.NodePortStates[f]
 			anyUp = anyUp || state == Up
 			anyPending = anyPending || state == Pending
@@ -142,7 +139,8 @@ func (n *node) recordLiveness(liveness State, now time.Time) {
 // its nodes. If one cluster is still healthy, it takes over the traffic instead.
 func (p *Planner) updateFreeze() {
 	lost, counted := 0, 0
-	lostMinusLive := map[*cluster]int{} // positive if a cluster has lost the majority of its nodes
+	// For each cluster, count the lost nodes minus the live nodes. A positive result means that the majority is lost.
+	lostMinusLive := map[*cluster]int{}
 	for _, n := range p.nodeList {
 		state := p.liveness(n)
 		n.recordLiveness(state, p.input.Now)
@@ -156,8 +154,8 @@ func (p *Planner) updateFreeze() {
 			}
 		}
 	}
-	margins := slices.Collect(maps.Values(lostMinusLive))
-	majorityLostInAllClusters := lost > 0 && slices.Min(margins) > 0 // The first test also ensures that margins is not empty.
+	differences := slices.Collect(maps.Values(lostMinusLive))
+	majorityLostInAllClusters := lost > 0 && slices.Min(differences) > 0 // With lost > 0, the list is not empty.
 	if !majorityLostInAllClusters || p.networkPolicyMayExplainLoss() {
 		p.freezeReason = ""
 		return
@@ -254,7 +252,7 @@ func appendRoutablePodPrefixes(list []netip.Prefix, path *podPath) []netip.Prefi
 		if d.refusalReason != "" || d.routeError != "" {
 			continue
 		}
-		// Single pod IPs outside the node's pod CIDRs can be numerous, so they are added only while the list is short.
+		// Single pod IPs outside the node's pod CIDRs can be numerous, so they are added only until the list has maxRoutes/2 entries.
 		if !d.outsideBlocks || len(list) < maxRoutes/2 {
 			list = append(list, d.prefix)
 		}

@@ -15,27 +15,25 @@ import (
 //   - assignDestinations decides which prefixes of a node need a route.
 //   - updateNode turns the probe results into a NodeState, which says which of the node's pods and NodePorts can get traffic.
 //   - updateSpares picks a few "spare" nodes, whose NodePorts lead to the pods of nodes that this host cannot reach.
-//
-// The Planner may serve several clusters. The "home" cluster is the main one, and the others may use the same pod addresses as it does.
 
 // node is the planner's state for a Kubernetes Node: how this host reaches the node's pods and NodePorts, and whether that works.
-// For example, a node has the pod CIDR 10.244.1.0/24, and the pods 10.244.1.2 and 10.244.9.7:
-//   - Its only "block" is the pod CIDR.
-//   - Its "destinations", the prefixes that need an IP route, are that block and 10.244.9.7/32.
-//   - A "path" is a group of destinations that are routed and probed together.
+//
+// For example, a node has the pod CIDR 10.244.1.0/24, which the code also calls a "block". Its pods are 10.244.1.2 and 10.244.9.7. The
+// second pod is outside the block, so two prefixes need an IP route: 10.244.1.0/24 and 10.244.9.7/32. These are the node's "destinations".
 //
 // Arrays of size familyCount are indexed by IP family.
 type node struct {
-	object         *snapshot.Node          // outside the home cluster, its name has a cluster prefix, as in "green/n1"
+	object         *snapshot.Node          // outside the main ("home") cluster, its name has a cluster prefix, as in "green/n1"
 	addresses      []netip.Addr            // all addresses in the Node object
 	accessByFamily [familyCount]nodeAccess // how this host reaches the node itself: its address and next hop
 	ignoreReason   string                  // why the node gets neither routes nor probes; "" for a normal node
-	podCIDRs       []netip.Prefix          // its blocks
+	podCIDRs       []netip.Prefix          // the node's blocks
 	blocksFrom     string                  // where the blocks were read, such as "spec.podCIDRs"
 	problems       []Problem               // problems with its addresses and blocks
 
 	cluster *cluster
-	// probeName identifies the node in probe keys. It stays the same if the node's cluster prefix changes.
+	// probeName is the node's name in each ProbeKey. It does not change when another cluster becomes the home cluster, so that the probe
+	// results stay valid.
 	probeName string
 	// mayOverlapOtherCluster is set when another cluster has the same pod addresses. It is cleared when a probe
 	// reaches one of this node's pods.
@@ -45,15 +43,16 @@ type node struct {
 	removedEndpoints []removedEndpoint
 
 	endpoints         []nodeEndpoint
-	destinationsStale bool                     // the destinations must be recomputed
-	paths             [2 * familyCount]podPath // see hostRoutedPath and managedPath
-	nodePortChecks    [familyCount]probeState  // the probes of its NodePorts
+	destinationsStale bool // the destinations must be recomputed
+	// A path is a group of destinations that are routed and probed together. Each IP family has an unmanaged and a managed path.
+	paths          [2 * familyCount]podPath
+	nodePortProbes [familyCount]probeState
 
-	ignoresARP     [familyCount]bool // it does not respond to ARP or NDP
-	hasAnsweredARP bool              // it has responded to ARP or NDP before
-	dead           bool              // it ignores ARP or NDP in some family, and answers in none
-	linkDown       bool              // this host's link to it is down
-	lostSince      time.Time         // since when it has been unreachable; zero if it is not
+	ignoresARP     [familyCount]bool // the node does not respond to ARP (IPv4) or NDP (IPv6)
+	hasAnsweredARP bool              // the node has responded to ARP or NDP before
+	dead           bool              // the node ignores ARP or NDP in some family, and answers in none
+	linkDown       bool              // this host's link to the node is down
+	lostSince      time.Time         // since when the node has been unreachable; zero if it is not
 
 	state     *NodeState // the current state
 	lastGood  *NodeState // the last state in which a pod or NodePort was up
@@ -63,16 +62,16 @@ type node struct {
 func newNode(probeName string) *node {
 	n := &node{probeName: probeName}
 	for f := range familyCount {
-		*n.hostRoutedPath(f) = podPath{family: f, hostRouted: true, state: Pending}
+		*n.unmanagedPath(f) = podPath{family: f, isUnmanaged: true, state: Pending}
 		*n.managedPath(f) = podPath{family: f, state: Pending}
 	}
 	return n
 }
 
-// hostRoutedPath returns the path of the destinations for which the host already has an exact route. managedPath returns the path of all
-// other destinations, for which headgate may add routes. n.paths has these two paths for IPv4, followed by the two for IPv6.
-func (n *node) hostRoutedPath(f family) *podPath { return &n.paths[2*f] }
-func (n *node) managedPath(f family) *podPath    { return &n.paths[2*f+1] }
+// unmanagedPath returns the path of the destinations for which the host already has an exact route, for example from a BGP daemon.
+// managedPath returns the path of all other destinations, for which headgate may add routes. n.paths has the two IPv4 paths first.
+func (n *node) unmanagedPath(f family) *podPath { return &n.paths[2*f] }
+func (n *node) managedPath(f family) *podPath   { return &n.paths[2*f+1] }
 
 // addRefusal records that headgate refuses to use the value in a field of the Node object.
 func (n *node) addRefusal(field, message string) {
@@ -104,21 +103,23 @@ func (p *Planner) assignDestinations(n *node) {
 		return cmp.Or(a.address.Compare(b.address), cmp.Compare(a.settings.Upstream, b.settings.Upstream))
 	})
 	wasManaged, hadSpecificRoute := n.previousDestinations()
-	var hostRouted, managed [familyCount][]destination
+	var unmanaged, managed [familyCount][]destination
 	for _, d := range p.buildDestinations(n) {
 		f := familyOf(d.prefix.Addr())
+		// Exact means a route to this very prefix, or a directly connected network that contains it.
 		hostHasExactRoute := d.hostRoute.connected || d.hostRoute.To == d.prefix
 		if hostHasExactRoute {
-			hostRouted[f] = append(hostRouted[f], d)
+			unmanaged[f] = append(unmanaged[f], d)
 			continue
 		}
 		newlyManaged := !wasManaged[d.prefix]
 		d.routePending = newlyManaged // headgate cannot have installed a route for it yet
-		// Normally, the planner probes through the host's routes before it adds one. But suppose that a BGP daemon has provided the route to
-		// these pods, and has stopped. Probing through the default route would only prolong the outage. So if the host's route has just
-		// disappeared, and the node is on a connected network (on-link), ask for headgate's route at once.
+		// Normally, headgate adds a route only after a probe through the host's routes has failed. But if the host has just lost its route to
+		// these pods, for example because a BGP daemon has stopped, that probe would only prolong the outage. So ask for headgate's route at
+		// once, provided that the node is on a connected network (on-link).
 		hasOnlyDefaultRoute := d.hostRoute.To.Bits() <= 0 // Bits is 0 for the default route, and -1 without any route
-		// Either the destination has lost its exact route and so become managed, or it has lost a wider route such as one to 10.244.0.0/16.
+		// If the lost route was exact (10.244.1.0/24), the destination is newly managed. If it was wider (10.244.0.0/16), the destination was
+		// managed already, and has only the default route left.
 		hostRouteWasRemoved := hadSpecificRoute[d.prefix] && (newlyManaged || hasOnlyDefaultRoute)
 		if hostRouteWasRemoved && n.accessByFamily[f].podRouteTemplate.isOnLink() {
 			n.managedPath(f).wantsManagedRoutes = true
@@ -126,26 +127,26 @@ func (p *Planner) assignDestinations(n *node) {
 		managed[f] = append(managed[f], d)
 	}
 	for f := range familyCount {
-		n.hostRoutedPath(f).destinations = hostRouted[f]
+		n.unmanagedPath(f).destinations = unmanaged[f]
 		n.managedPath(f).destinations = managed[f]
 	}
-	for _, check := range n.checks() { // all probes of the node must choose their targets again
-		check.stale = true
+	for _, probe := range n.allProbes() { // all probes of the node must choose their targets again
+		probe.stale = true
 	}
 }
 
-// previousDestinations returns two facts about each destination that the node has had until now. managed says whether it was in a managed
-// path, and routed says whether the host had a route to it other than the default route.
-func (n *node) previousDestinations() (managed, routed map[netip.Prefix]bool) {
-	managed = map[netip.Prefix]bool{}
-	routed = map[netip.Prefix]bool{}
+// previousDestinations returns two facts about each destination that the node has had until now: whether it was in a managed path, and
+// whether the host had a route to it other than the default route.
+func (n *node) previousDestinations() (wasManaged, hadSpecificRoute map[netip.Prefix]bool) {
+	wasManaged = map[netip.Prefix]bool{}
+	hadSpecificRoute = map[netip.Prefix]bool{}
 	for i := range n.paths {
 		for _, d := range n.paths[i].destinations {
-			managed[d.prefix] = !n.paths[i].hostRouted
-			routed[d.prefix] = d.hostRoute.To.Bits() > 0
+			wasManaged[d.prefix] = !n.paths[i].isUnmanaged
+			hadSpecificRoute[d.prefix] = d.hostRoute.To.Bits() > 0
 		}
 	}
-	return managed, routed
+	return wasManaged, hadSpecificRoute
 }
 
 // buildDestinations returns the node's destinations, each with its endpoints.
@@ -236,8 +237,8 @@ func (p *Planner) mayRouteSinglePod(n *node, endpoint nodeEndpoint, blockOwner *
 		// not be able to divert an address in another node's block.
 		return blockOwner.cluster == n.cluster && !endpoint.manuallyWritten
 	}
-	if n.cluster.joinedLater { // The node's cluster was added after another cluster.
-		return false // The address may belong to the cluster that joined first.
+	if n.cluster.joinedLater {
+		return false // Another cluster was configured before this one, and the address may belong to that cluster.
 	}
 	// Trust a real pod's address. Trust a manually written one only if the setting reach.podCIDRs contains it.
 	return !endpoint.manuallyWritten || anyPrefixContains(p.guard.podCIDRs, endpoint.address.Addr())
@@ -278,11 +279,12 @@ func (p *Planner) updateNode(n *node) {
 			next.Pods = append(next.Pods, PrefixState{To: d.prefix, Way: path.way, State: path.stateOf(d)})
 		}
 	}
-	// These two flags warn that another cluster may have the same pod addresses.
+	// These two flags warn that another cluster may have the same pod addresses. An ignored node has no probes that could clear the doubt, so
+	// it gets neither flag.
 	next.JoinedLater = n.cluster.joinedLater && n.ignoreReason == ""
 	next.RequiresProbe = n.mayOverlapOtherCluster && n.ignoreReason == ""
-	for f, silent := range n.ignoresARP {
-		if silent { // mark the node's own address as down too, for hostNetwork pods
+	for f, ignoresARP := range n.ignoresARP {
+		if ignoresARP { // Mark the node's own address (neighbour) as down too, because hostNetwork pods have that address.
 			next.Pods = append(next.Pods, PrefixState{To: singleIPPrefix(n.accessByFamily[f].neighbour), Way: WayNone, State: Down})
 		}
 	}
@@ -303,17 +305,17 @@ func (p *Planner) updateNode(n *node) {
 // the node's new state, whose Pods are already filled in.
 func (p *Planner) updateNodePort(n *node, f family, nodeState *NodeState) State {
 	access := &n.accessByFamily[f]
-	check := &n.nodePortChecks[f]
+	probe := &n.nodePortProbes[f]
 	noRouteToNode := !access.routeToNode.usable() || n.linkDown
 	if noRouteToNode || n.dead || n.ignoresARP[f] {
-		p.stopProbe(check)
+		p.stopProbe(probe)
 		return Down
 	}
 	// A spare node stands in for unreachable nodes. So it is also probed on the NodePorts of their Services, which p.sparePorts lists.
 	isSpare := len(p.sparePorts[f]) > 0 && slices.Contains(p.spares, n.object.Name)
 	// Choose the ports to probe again if their inputs may have changed.
 	podStatesChanged := n.state == nil || !slices.Equal(nodeState.Pods, n.state.Pods)
-	if check.stale || isSpare || podStatesChanged {
+	if probe.stale || isSpare || podStatesChanged {
 		endpoints := p.endpointsNeedingNodePort(n, f, nodeState)
 		if isSpare {
 			endpoints = append(endpoints, endpointsInCluster(n.cluster, p.sparePorts[f])...)
@@ -323,15 +325,15 @@ func (p *Planner) updateNodePort(n *node, f family, nodeState *NodeState) State 
 			endpoints[i].address = netip.AddrPortFrom(access.address, endpoint.settings.NodePort)
 		}
 		method := string(WayNodePort) + " " + access.address.String() // such as "nodeport 192.0.2.11"
-		p.setCandidates(check, ProbeKey{Node: n.probeName, IPv6: f == ipv6, Path: method}, endpoints)
+		p.setCandidates(probe, ProbeKey{Node: n.probeName, IPv6: f == ipv6, Path: method}, endpoints)
 		// Keep a spare's probe stale, so that the next update chooses its ports again. If the node has stopped being a spare by then, that
 		// removes the extra ports.
-		check.stale = isSpare
+		probe.stale = isSpare
 	}
-	state := p.evaluateProbe(check)
+	state := p.evaluateProbe(probe)
 	// A probe counts a TCP reset as success. But a node also sends a reset for a NodePort that kube-proxy does not forward. So the NodePorts
 	// count as down until one has accepted a connection. The exception is a probe of UDP Services, which can never get more than a reset.
-	if state == Up && !check.everAccepted && !check.udpOnly {
+	if state == Up && !probe.everAccepted && !probe.udpOnly {
 		return Down
 	}
 	return state
@@ -380,13 +382,14 @@ func (p *Planner) updateSpares() bool {
 			sparesIn[n.cluster]++
 			spares = append(spares, n.object.Name)
 		}
-		// If a live node's own NodePorts are down, its Services need the spares. Collect their endpoints, until the cluster has enough of them
-		// for a probe. Skip Services with externalTrafficPolicy Local, because other nodes do not forward their traffic.
+		// If a live node's own NodePorts are down, its Services need the spares. Collect their endpoints, so that the spares are probed on the
+		// NodePorts of these Services. A probe has only MaxProbeTargets targets, so stop once the cluster has that many.
 		for f := range familyCount {
-			hasPods := n.nodePortChecks[f].active() || len(n.managedPath(f).destinations)+len(n.hostRoutedPath(f).destinations) > 0
+			hasPods := n.nodePortProbes[f].active() || len(n.managedPath(f).destinations)+len(n.unmanagedPath(f).destinations) > 0
 			needsSpares := hasPods && n.state.NodePortStates[f] == Down && !n.dead
 			if needsSpares && len(endpointsInCluster(n.cluster, ports[f])) < MaxProbeTargets {
 				endpoints := p.endpointsNeedingNodePort(n, f, n.state)
+				// Skip Services with externalTrafficPolicy Local, because other nodes do not forward their traffic.
 				endpoints = slices.DeleteFunc(endpoints, func(endpoint nodeEndpoint) bool { return endpoint.settings.HasLocalTrafficPolicy })
 				ports[f] = append(ports[f], endpoints...)
 			}

@@ -11,9 +11,11 @@ import (
 // listedNode is a Node of the newest snapshot. With several clusters, the home cluster is the one that has the Ingresses and HTTPRoutes.
 // Its nodes keep their names. The nodes of other clusters get their cluster's name as a prefix, as in "green/n1".
 type listedNode struct {
-	object    *snapshot.Node
-	cluster   *cluster
-	probeName string // identifies the node in probes; with several clusters it always has the prefix, even in the home cluster
+	object  *snapshot.Node
+	cluster *cluster
+	// probeName identifies the node in probes. With several clusters, it has the prefix even in the home cluster. So it does not change when
+	// another cluster becomes the home cluster.
+	probeName string
 }
 
 func nodesOf(clusters []*cluster) []listedNode {
@@ -36,7 +38,7 @@ func nodesOf(clusters []*cluster) []listedNode {
 func (p *Planner) syncNodes(clusters []*cluster) {
 	all := nodesOf(clusters)
 	p.followRenames(all)
-	// Start with all known nodes in unmatchedNodes, and take out those that are still listed. p.nodes first gets only the new nodes.
+	// Step 1: match each listed Node with a known node, or create a node for it. For now, p.nodes gets only the created nodes.
 	unmatchedNodes := p.nodes
 	p.nodes = map[string]*node{}
 	p.nodeList = make([]*node, len(all))
@@ -52,8 +54,8 @@ func (p *Planner) syncNodes(clusters []*cluster) {
 		n.cluster = listed.cluster
 		p.nodeList[i] = n
 	}
-	// The known nodes already have their endpoints, but the new nodes do not. addEndpoints skips the endpoints of nodes that are not in
-	// p.nodes. So call it now, while that map has only the new nodes, and add the known nodes afterwards.
+	// Step 2: give the created nodes their endpoints, which the known nodes have already. addEndpoints skips each node that is not in p.nodes,
+	// and that is why the known nodes go back into that map only afterwards.
 	if len(p.nodes) > 0 {
 		for b := range p.backends.All() {
 			p.addEndpoints(p.settingsByBackendID[b.ID()], b.Endpoints)
@@ -62,7 +64,7 @@ func (p *Planner) syncNodes(clusters []*cluster) {
 	for _, n := range p.nodeList {
 		p.nodes[n.object.Name] = n
 	}
-	// Only the deleted nodes are left in unmatchedNodes. Reset the connections to their pods if they are dead, and let their routes drain.
+	// Step 3: the unmatched nodes have been deleted. Reset the connections to their pods if they are dead, and let their routes drain.
 	for _, n := range unmatchedNodes {
 		p.abandonDeletedNode(n)
 		p.releaseRoutes(n)

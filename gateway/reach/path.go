@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// If adding routes did not help, the next attempt comes after trialIntervals probe intervals. The delay doubles with each attempt, at
-	// most maxDoublings times.
+	// If adding routes did not help, the next attempt comes after trialIntervals probe intervals. That delay then doubles, at most
+	// maxDoublings times: 3, 6, 12, 24, 48 and finally 96 intervals.
 	trialIntervals = 3
 	maxDoublings   = 5
 	// repairTime is how long a route may be missing from the kernel before its pods count as down. After a link flap, the route is
@@ -28,25 +28,26 @@ const (
 // For example, the probes of the pods in 10.244.1.0/24 time out over the default route (WayDefault). headgate then adds the route
 // "10.244.1.0/24 via 192.0.2.11", the node's address (WayRoute). The next probe succeeds, and the state becomes Up.
 //
-// The Planner only decides. A separate "VIP process" installs the routes, and its results come back in p.input.Observed. A route that
-// is no longer wanted stays in p.drainingRoutes for a while, so that running requests can finish. A "block" is a pod CIDR of a node.
+// The Planner only decides. The VIP process installs the routes, and its results come back in p.input.Observed.
 type podPath struct {
 	family       family
-	hostRouted   bool // the host already has exact routes to the destinations, so headgate adds none
+	isUnmanaged  bool // the host already has exact routes to the destinations, so headgate adds none
 	destinations []destination
 
-	wantsManagedRoutes bool // headgate should add routes; it does so (usesManagedRoutes) only if a route via the node is possible
-	routes             []Route
+	// wantsManagedRoutes is the decision to add routes. The method usesManagedRoutes says whether that decision is in effect, which it is not
+	// if no route via the node is possible.
+	wantsManagedRoutes bool
+	routes             []Route // the managed routes
 	// Each of these flags is set once a probe has succeeded, through the host's own routes or through managed routes.
 	hostRoutesWorked, managedRoutesWorked bool
 	failedTrials                          int // how often managed routes did not help
 	nextTrial                             time.Time
 	routeMissingSince                     time.Time // zero unless a managed route is missing from the kernel
 
-	way     Way        // how packets reach the pods, such as WayDefault or WayVXLAN
-	nextHop Route      // the route through which the probes go, without its destination
-	check   probeState // the TCP probes of the pods
-	state   State
+	way      Way        // how packets reach the pods, such as WayDefault or WayVXLAN
+	nextHop  Route      // the route through which the probes go, without its destination
+	tcpProbe probeState // the TCP probes of the pods
+	state    State
 }
 
 // isOnLink reports whether r leads directly to a node on a connected network, without a tunnel.
@@ -80,30 +81,32 @@ func (p *Planner) advancePath(n *node, path *podPath) {
 	switch {
 	case len(path.destinations) == 0:
 		p.setRoutes(path, nil)
-		p.stopProbe(&path.check)
+		p.stopProbe(&path.tcpProbe)
 		path.state = Pending
 		return
 	case n.linkDown: // probes would only fail; keep the routes for when the link is back
-		p.stopProbe(&path.check)
+		p.stopProbe(&path.tcpProbe)
 		return
 	}
-	if !path.wantsManagedRoutes && !path.hostRouted {
+	if !path.wantsManagedRoutes && !path.isUnmanaged {
 		path.wantsManagedRoutes = p.surelyNeedsManagedRoutes(n, path)
 	}
 	p.updatePathRoutes(n, path)
-	// A node that ignores ARP or NDP is surely down in two cases: it has answered them before, or managed routes need it as their next hop.
-	// Otherwise it may be alive behind a router, although its address is in a connected network. So it is still probed.
+	// n.dead means that the node ignores ARP or NDP in some IP family, and answers in none.
 	ignoresARP := n.dead || n.ignoresARP[path.family]
+	// Ignoring ARP makes the path useless in two cases: the node has answered ARP before, or managed routes need it as their next hop.
+	// Otherwise the node may be alive behind a router, and only its address looks local. That is worth a probe.
 	isSurelyDown := ignoresARP && (n.hasAnsweredARP || path.wantsManagedRoutes)
 	hasNoRoute := path.way == WayNone
 	if isSurelyDown || hasNoRoute {
-		p.stopProbe(&path.check)
+		p.stopProbe(&path.tcpProbe)
 		path.state = Down
 		return
 	}
 	probeResult := p.probePath(n, path)
 	if ignoresARP {
-		// The path counts as down, but the probe keeps running. If the probe succeeds, readNeighbours stops judging this node by ARP.
+		// Unlike above, the probe keeps running. The path counts as down until the probe succeeds, and readNeighbours then stops judging this
+		// node by ARP.
 		path.state = Down
 		return
 	}
@@ -114,6 +117,7 @@ func (p *Planner) advancePath(n *node, path *podPath) {
 func (p *Planner) applyPathProbeResult(n *node, path *podPath, probeResult State) {
 	if probeResult == Up {
 		path.state = Up
+		// Record which kind of route has worked. If managed routes are wanted but impossible, the success counts for neither kind.
 		path.managedRoutesWorked = path.managedRoutesWorked || path.usesManagedRoutes()
 		path.hostRoutesWorked = path.hostRoutesWorked || !path.wantsManagedRoutes
 		return
@@ -135,7 +139,9 @@ func (p *Planner) applyPathProbeResult(n *node, path *podPath, probeResult State
 
 // nodeRejectsConnections reports whether the node itself rejects connections to its pods. This is only certain with managed routes, because
 // otherwise a router may have sent the rejection.
-func (pa *podPath) nodeRejectsConnections() bool { return pa.usesManagedRoutes() && pa.check.rejected }
+func (pa *podPath) nodeRejectsConnections() bool {
+	return pa.usesManagedRoutes() && pa.tcpProbe.rejected
+}
 
 func (pa *podPath) usesManagedRoutes() bool { return pa.way == WayRoute || pa.way == WayVXLAN }
 
@@ -144,7 +150,7 @@ func (pa *podPath) usesManagedRoutes() bool { return pa.way == WayRoute || pa.wa
 func (p *Planner) canAddRoutes(n *node, path *podPath) bool {
 	hasNextHop := n.accessByFamily[path.family].podRouteTemplate.Via.IsValid()
 	canInstall := p.input.Observed.UnavailableReason == ""
-	if path.hostRouted || !hasNextHop || !canInstall {
+	if path.isUnmanaged || !hasNextHop || !canInstall {
 		return false
 	}
 	return slices.ContainsFunc(path.destinations, func(d destination) bool { return d.refusalReason == "" })
@@ -153,7 +159,7 @@ func (p *Planner) canAddRoutes(n *node, path *podPath) bool {
 // surelyNeedsManagedRoutes reports whether it is clear without a probe that the host's existing routes do not work.
 func (p *Planner) surelyNeedsManagedRoutes(n *node, path *podPath) bool {
 	for i := range path.destinations {
-		// A route is still installed from before a restart, or from before the Node was recreated.
+		// A route that is about to be removed ("draining") is still installed from before a restart, or from before the Node was recreated.
 		if p.drainingRoutes[path.destinations[i].prefix] != nil {
 			return true
 		}
@@ -177,8 +183,8 @@ func (p *Planner) surelyNeedsManagedRoutes(n *node, path *podPath) bool {
 			return true
 		}
 	}
-	// If this path has no result of its own yet, go by the other nodes that the same route of the host covers, such as the default route. The
-	// state Down means that their pods could only be reached through managed routes.
+	// If this path has no result of its own yet, learn from other nodes. For example, the host's route to these pods is the default route. If
+	// the pods of other nodes behind that route could only be reached through managed routes, the route's state is Down.
 	return path.failedTrials == 0 && !path.hostRoutesWorked && p.hostRouteStates[n.hostRouteKey(path)] == Down
 }
 
@@ -209,7 +215,7 @@ func (p *Planner) updatePathRoutes(n *node, path *podPath) {
 		path.nextHop = Route{Via: existing.Via, Interface: existing.Interface}
 	}
 	if path.way != previousWay || path.nextHop != previousNextHop { // the earlier probe results are now meaningless
-		path.check.stale = true // makes probePath set up the probe again
+		path.tcpProbe.stale = true // makes probePath set up the probe again
 	}
 	p.updateDestinationRoutes(path)
 }
@@ -239,7 +245,7 @@ func (p *Planner) updateDestinationRoutes(path *podPath) {
 			}
 		}
 		if routeError != d.routeError || routePending != d.routePending {
-			path.check.stale = true
+			path.tcpProbe.stale = true
 		}
 		d.routeError = routeError
 		d.routePending = routePending
@@ -260,11 +266,11 @@ func (p *Planner) whyRouteIsForbidden(path *podPath, d *destination) string {
 	if d.blockOwner != nil && d.blockOwner.hasReadyPod(d.prefix.Addr()) {
 		return "a pod on node " + d.blockOwner.object.Name + " has the same address"
 	}
-	if holder := p.routeOwners[d.prefix]; holder != nil && holder != path {
+	if routeOwner := p.routeOwners[d.prefix]; routeOwner != nil && routeOwner != path {
 		return "another node has the same address"
 	}
-	// Routes to single pods outside their node's blocks can be numerous. Once the host has maxRoutes routes, refuse new ones of that kind, but
-	// keep those that are already planned or draining.
+	// Routes to single pods outside their node's pod CIDRs (blocks) can be numerous. Once the host has maxRoutes routes, refuse new ones of
+	// that kind. Keep those that are already planned (routeOwners), or that stay until running requests have finished (drainingRoutes).
 	atLimit := d.outsideBlocks && len(p.routeOwners)+len(p.drainingRoutes) >= maxRoutes
 	if atLimit && p.routeOwners[d.prefix] == nil && p.drainingRoutes[d.prefix] == nil {
 		return "this host has too many routes to single pods"
@@ -297,9 +303,9 @@ func (p *Planner) awaitRepair(path *podPath) bool {
 
 // podsToProbe returns the endpoints of a path whose route is in place.
 func (p *Planner) podsToProbe(n *node, path *podPath) []nodeEndpoint {
-	// An address outside the node's blocks may not be a pod at all, but some server that the default route reaches. Its response would make
-	// the path look fine, and the real pods would never get a route. So until managed routes have been tried, probe only the addresses in the
-	// blocks, if there are any.
+	// An address outside the node's pod CIDRs (blocks) may not be a pod at all, but some server that the default route reaches. Its response
+	// would make the path look fine, and the real pods would never get a route. So until managed routes have been tried, probe only the
+	// addresses in the blocks, if there are any.
 	isBlockWithReadyPod := func(d destination) bool {
 		return !d.outsideBlocks && slices.ContainsFunc(d.endpoints, func(e nodeEndpoint) bool { return !e.draining })
 	}
@@ -319,18 +325,18 @@ func (p *Planner) podsToProbe(n *node, path *podPath) []nodeEndpoint {
 
 // probePath sets up the probe of a path if necessary, and returns its result.
 func (p *Planner) probePath(n *node, path *podPath) State {
-	check := &path.check
+	probe := &path.tcpProbe
 	if !path.routeMissingSince.IsZero() && p.awaitRepair(path) { // a probe would fail while a route is being restored
-		p.stopProbe(check)
+		p.stopProbe(probe)
 		return Pending
 	}
-	if check.stale { // choose the endpoints to probe again
+	if probe.stale { // choose the endpoints to probe again
 		// The way and the next hop are part of the probe's key, so changing them discards the old results.
-		description := fmt.Sprintf("%s %t %s %s", path.way, path.hostRouted, path.nextHop.Via, path.nextHop.Tunnel.MAC)
-		p.setCandidates(check, ProbeKey{Node: n.probeName, IPv6: path.family == ipv6, Path: description}, p.podsToProbe(n, path))
+		description := fmt.Sprintf("%s %t %s %s", path.way, path.isUnmanaged, path.nextHop.Via, path.nextHop.Tunnel.MAC)
+		p.setCandidates(probe, ProbeKey{Node: n.probeName, IPv6: path.family == ipv6, Path: description}, p.podsToProbe(n, path))
 	}
-	state := p.evaluateProbe(check)
-	onlyResets := state == Up && !check.everAccepted // a probe is Up even if the pods respond only with TCP resets
+	state := p.evaluateProbe(probe)
+	onlyResets := state == Up && !probe.everAccepted // a probe is Up even if the pods respond only with TCP resets
 	if onlyResets && p.distrustsResets(n, path) {
 		return Down
 	}
@@ -345,15 +351,15 @@ func (p *Planner) distrustsResets(n *node, path *podPath) bool {
 	}
 	// A pod that only serves UDP always responds to the TCP probe with a reset, so a reset is normal there. Distrust the reset only if adding
 	// a route is the likely fix.
-	if path.check.udpOnly {
+	if path.tcpProbe.udpOnly {
 		return p.canAddRoutes(n, path) && p.managedRouteIsLikelyFix(n, path)
 	}
 	return true
 }
 
-// shouldGiveUpManagedRoutes reports, after a failed probe, whether to remove managed routes that have never worked. They are removed if
-// they use a tunnel that gets no reply, or if the host's own route is known to lead to pods. Otherwise nothing better is known, and they
-// stay.
+// shouldGiveUpManagedRoutes reports, after a failed probe, whether to remove managed routes that have never worked. That is right in two
+// cases: they use a tunnel that gets no reply, or the host's own route is known to lead to pods. Otherwise the routes stay, because no
+// better way is known.
 func (p *Planner) shouldGiveUpManagedRoutes(n *node, path *podPath) bool {
 	if !path.usesManagedRoutes() || path.managedRoutesWorked {
 		return false
@@ -373,8 +379,9 @@ func (p *Planner) hostRouteIsProven(n *node, path *podPath) bool {
 func (p *Planner) handleProbeFailure(n *node, path *podPath) {
 	isFirstFailure := path.state != Down
 	path.state = Down
-	if path.check.searching() && !p.managedRouteIsLikelyFix(n, path) {
-		return // the probe has more pods to try, and a NetworkPolicy may block only some of them
+	// While the probe is searching, it has more pods to try. Wait for them, because a NetworkPolicy may block only some pods.
+	if path.tcpProbe.searching() && !p.managedRouteIsLikelyFix(n, path) {
+		return
 	}
 	canStartTrial := !path.wantsManagedRoutes && p.canAddRoutes(n, path) && !p.waitingUntil(path.nextTrial)
 	if canStartTrial {

@@ -77,12 +77,6 @@ type Problem struct {
 // The caller installs the routes and runs the probes of each Plan, and passes the results in with the next Input. For example, the
 // probes of the pods in 10.244.1.0/24 time out. The next plan then asks for the route "10.244.1.0/24 via 192.0.2.11", the node's
 // address. Once a probe succeeds, the plan's Table lists these pods as reachable.
-//
-// The planner uses these terms:
-//   - A destination is a prefix that needs an IP route: a node's pod CIDR, or the address of a pod outside that CIDR.
-//   - A path is a group of destinations on one node that are routed and probed together. A node has two paths per IP family: one for
-//     the destinations to which the host already has exact routes, and a "managed" path, for which headgate may add routes.
-//   - A freeze begins when most nodes are lost at once. That is probably this host's fault, so the nodes keep their last good state.
 type Planner struct {
 	input    Input
 	lastPlan Plan
@@ -93,21 +87,21 @@ type Planner struct {
 	nodeList            []*node
 
 	hostRoutes            prefixMap[hostRouteEntry] // the host's routing table without headgate's routes
-	nodesByBlock          prefixMap[*node]          // the owner of each pod CIDR
+	nodesByBlock          prefixMap[*node]          // the node that has each pod CIDR ("block")
 	guard                 *routeGuard               // decides which routes are forbidden
 	existingRoutePrefixes []netip.Prefix            // the destinations of the host's existing routes, except for the pod CIDRs of nodes
 
 	podNetworks map[string]PodNetwork // by cluster; empty if there is only one
 
-	home           *cluster     // the main cluster, whose Ingresses and Gateways are served
-	homeBackendIPs []netip.Addr // the home cluster's backends that are not pods, sorted
+	home        *cluster     // the main cluster, whose Ingresses and Gateways are served
+	homeServers []netip.Addr // the home cluster's backends that are not pods, sorted
 	// isNodeOfOtherCluster is true for the address of each node that is not in the home cluster. The address of a deleted node stays in the
 	// map while a route still leads to it.
 	isNodeOfOtherCluster map[netip.Addr]bool
 
 	installedRoutesKnown bool                            // the planner has learned which routes were installed before the daemon started
-	routeOwners          map[netip.Prefix]*podPath       // the path that owns each route
-	drainingRoutes       map[netip.Prefix]*drainingRoute // routes that are draining before their removal
+	routeOwners          map[netip.Prefix]*podPath       // for each planned route, the group of pods (path) that needs it
+	drainingRoutes       map[netip.Prefix]*drainingRoute // dropped routes that stay until running requests have finished
 	desired              Desired
 	// abandoned has the removed endpoints of dead nodes, whose connections are reset. The value is the time at which the entry expires.
 	abandoned map[netip.AddrPort]time.Time
@@ -116,9 +110,10 @@ type Planner struct {
 	hostRouteStates map[hostRouteKey]State
 	// spares are a few healthy nodes whose NodePorts are used for the pods of unreachable nodes. sparePorts lists the endpoints of such pods,
 	// so that the NodePorts of their Services can be probed on the spares.
-	spares       []string
-	sparePorts   [familyCount][]nodeEndpoint
-	freezeReason string // if most nodes were lost at once, the reason for keeping their last good state
+	spares     []string
+	sparePorts [familyCount][]nodeEndpoint
+	// A "freeze" begins when most nodes are lost at once. That is probably this host's fault, so the nodes keep their last good state.
+	freezeReason string // "" unless the planner is frozen
 	frozenSince  time.Time
 
 	// The following fields are the working state of one call of Plan.
@@ -149,8 +144,8 @@ func (p *Planner) Plan(in Input) Plan {
 	p.input = in
 	p.recheck = nil
 	p.nextPlanAt = time.Time{}
-	// Bring the nodes, their endpoints and their pod prefixes up to date with the input. The "home servers" are p.homeBackendIPs. They belong
-	// to the topology, because no route into another cluster may cover them.
+	// Bring the nodes and their endpoints up to date with the input. No route into another cluster may cover one of the homeServers, so a
+	// change of those also requires validating the nodes' pod CIDRs again.
 	homeServersChanged := p.updateHomeServers(&previous)
 	if homeServersChanged || in.topologyChanged(&previous) {
 		p.updateTopology()
@@ -159,13 +154,13 @@ func (p *Planner) Plan(in Input) Plan {
 	p.adoptInstalledRoutes() // takes over the routes from before the daemon's start
 	for _, n := range p.nodeList {
 		if n.destinationsStale {
-			p.assignDestinations(n)
+			p.assignDestinations(n) // finds the prefixes that need an IP route, such as the node's pod CIDR
 		}
 	}
 	// Decide the routes and probes of each node.
 	p.updateUntilStable()
-	// Find the endpoints that were removed from dead nodes, so that their connections are reset. This needs the time at which each node
-	// was lost, so it comes before updateFreeze, which clears that time for the nodes that are no longer probed.
+	// Find the endpoints that were removed from dead nodes, so that their connections are reset. This must come before updateFreeze. It needs
+	// the time at which each node was lost, and updateFreeze clears that time for a node that has no endpoint left to probe.
 	p.desired.Abandoned = p.findAbandoned()
 	p.updateFreeze()
 	p.removeDrainedRoutes()
@@ -192,10 +187,10 @@ func (p *Planner) updateUntilStable() {
 		for _, n := range p.nodeList {
 			p.updateNode(n)
 		}
-		before := p.hostRouteStates
+		previousRouteStates := p.hostRouteStates
 		p.hostRouteStates = p.collectHostRouteStates()
 		sparesChanged := p.updateSpares()
-		if !sparesChanged && !p.needsAnotherRound && maps.Equal(before, p.hostRouteStates) {
+		if !sparesChanged && !p.needsAnotherRound && maps.Equal(previousRouteStates, p.hostRouteStates) {
 			return
 		}
 	}
@@ -248,7 +243,7 @@ func (p *Planner) allPodProbesFail() bool {
 		}
 		for i := range n.paths {
 			path := &n.paths[i]
-			if path.check.active() { // the path is being probed
+			if path.tcpProbe.active() { // the path is being probed
 				anyUp = anyUp || path.state == Up
 				anyDown = anyDown || path.state == Down
 			}
@@ -272,10 +267,12 @@ func (p *Planner) buildDesired() *Desired {
 	return new(*d)
 }
 
-// checks returns all probes of a node. Each of the two IP families has three: one for each of its two paths, and one for NodePorts.
-func (n *node) checks() [3 * familyCount]*probeState {
+// allProbes returns all probes of a node. Each IP family has three. Two are for its "paths": the pods to which the host already has exact
+// routes, and those for which headgate may add routes. The third is for the NodePorts.
+func (n *node) allProbes() [3 * familyCount]*probeState {
 	return [...]*probeState{
-		&n.paths[0].check, &n.paths[1].check, &n.paths[2].check, &n.paths[3].check, &n.nodePortChecks[ipv4], &n.nodePortChecks[ipv6],
+		&n.paths[0].tcpProbe, &n.paths[1].tcpProbe, &n.paths[2].tcpProbe, &n.paths[3].tcpProbe,
+		&n.nodePortProbes[ipv4], &n.nodePortProbes[ipv6],
 	}
 }
 
@@ -286,9 +283,9 @@ func (p *Planner) probeTargets() map[ProbeKey][]netip.AddrPort {
 	}
 	targets := make(map[ProbeKey][]netip.AddrPort, len(p.lastPlan.ProbeTargets))
 	for _, n := range p.nodeList {
-		for _, c := range n.checks() {
-			if c.active() {
-				targets[c.key] = c.targets
+		for _, probe := range n.allProbes() {
+			if probe.active() {
+				targets[probe.key] = probe.targets
 			}
 		}
 	}
@@ -297,8 +294,8 @@ func (p *Planner) probeTargets() map[ProbeKey][]netip.AddrPort {
 
 // hasPendingWork reports whether a probe of the node is still looking for a pod that answers, or a route to endpoints is being added.
 func (n *node) hasPendingWork() bool {
-	for _, c := range n.checks() {
-		if c.active() && c.searching() {
+	for _, probe := range n.allProbes() {
+		if probe.active() && probe.searching() {
 			return true
 		}
 	}

@@ -14,12 +14,9 @@ import (
 // The Planner decides how this gateway host reaches pods, and this file describes its last plan. p.desired holds the IP routes that the
 // plan wants, and p.input.Observed holds those that were found in the kernel.
 //
-// The plan is made for each podPath, which is a group of one node's pod prefixes (its destinations) that are routed and probed together. A
-// node has two paths in each IP family. The host-routed path has the prefixes to which the host already has routes. The managed path has
-// all others, and headgate may add routes for them.
-//
-// For example, a managed path has the destination 10.244.1.0/24. Its Way is WayRoute, because headgate has added a route via the node. Its
-// State is Up, because its check, a repeated TCP probe of the pods, succeeds. If the path goes Down, requests use the node's NodePorts.
+// The report has one line for each podPath, which is a group of one node's pod prefixes (its destinations) that are routed and probed
+// together. For example, a path has the destination 10.244.1.0/24. Its Way is WayRoute, because headgate has added a route via the node.
+// Its State is Up, because its TCP probe of the pods succeeds. If the path goes Down, requests use the node's NodePorts.
 
 // Report describes how this host reaches the pods of each node and Service.
 // `headgate reach -o json` prints this type, so fields may be added but never removed.
@@ -120,19 +117,18 @@ func (n *node) isReported(path *podPath) bool {
 	if len(path.destinations) > 0 {
 		return true
 	}
-	if path.hostRouted {
+	// A node has two paths in each IP family: headgate may add routes for the managed one, and the host already has routes for the unmanaged
+	// one. If the node is used only through its NodePorts, both are empty, but it still needs one line. That line is the managed path's.
+	if path.isUnmanaged {
 		return false
 	}
-	// A node that is used only through its NodePorts has two empty paths in this family, but still needs one line. The managed path provides
-	// it. This path is the managed one, and is empty, so only the host-routed path is left to check.
-	bothPathsAreEmpty := len(n.hostRoutedPath(path.family).destinations) == 0
-	return bothPathsAreEmpty && n.nodePortChecks[path.family].active()
+	bothPathsAreEmpty := len(n.unmanagedPath(path.family).destinations) == 0
+	return bothPathsAreEmpty && n.nodePortProbes[path.family].active()
 }
 
 // effectiveWay returns the way that requests really use, and its state. This is the NodePort if the path to the pods is down.
 func (n *node) effectiveWay(path *podPath) (Way, State) {
-	// The path's state is the best state of any of its destinations, and Down if this host's link to the node is down. Up is better than
-	// Pending, and Pending is better than Down.
+	// Take the best state of any destination: Up before Pending before Down. If this host's link to the node is down, the state stays Down.
 	state := Down
 	for i := range path.destinations {
 		if s := path.stateOf(&path.destinations[i]); s.rank() > state.rank() && !n.linkDown {
@@ -140,7 +136,7 @@ func (n *node) effectiveWay(path *podPath) (Way, State) {
 		}
 	}
 	nodePortState := n.state.NodePortStates[path.family]
-	fallsBackToNodePort := state == Down && nodePortState != Down && n.nodePortChecks[path.family].active()
+	fallsBackToNodePort := state == Down && nodePortState != Down && n.nodePortProbes[path.family].active()
 	if len(path.destinations) == 0 || fallsBackToNodePort {
 		return WayNodePort, nodePortState
 	}
@@ -213,8 +209,8 @@ func (p *Planner) describePath(n *node, path *podPath) NodeReport {
 		Neighbour:      p.input.Observed.Neighbours[access.neighbour], // whether the node answers ARP or NDP
 		Why:            p.explainState(n, path) + n.probeHints(path),
 		PodCIDRSource:  n.blocksFrom,
-		Probes:         path.check.result.Attempts,
-		NodePortProbes: n.nodePortChecks[path.family].result.Attempts,
+		Probes:         path.tcpProbe.result.Attempts,
+		NodePortProbes: n.nodePortProbes[path.family].result.Attempts,
 	}
 	r.Way, r.State = n.effectiveWay(path)
 	// List the pod prefixes. If headgate adds routes to them, also list each route, with the reason if it is not installed.
@@ -234,17 +230,17 @@ func (p *Planner) describePath(n *node, path *podPath) NodeReport {
 
 // probeHints returns what the probes of a node's pods and NodePorts add to the explanation of its state. Each hint starts with "; ".
 func (n *node) probeHints(path *podPath) string {
-	podCheck := &path.check
-	nodePortCheck := &n.nodePortChecks[path.family]
+	podProbe := &path.tcpProbe
+	nodePortProbe := &n.nodePortProbes[path.family]
 	hints := ""
-	if nodePortCheck.active() && n.state.NodePortStates[path.family] == Down {
+	if nodePortProbe.active() && n.state.NodePortStates[path.family] == Down {
 		hints += "; its NodePorts accept no connection"
 	}
 	// hadOutcome looks at the last round. The field rejected also remembers an ICMP rejection from an earlier round.
 	switch {
-	case podCheck.rejected || podCheck.hadOutcome(ProbeICMPRejected) || nodePortCheck.rejected:
+	case podProbe.rejected || podProbe.hadOutcome(ProbeICMPRejected) || nodePortProbe.rejected:
 		hints += "; a NetworkPolicy or a firewall rejects connections from this host"
-	case podCheck.hadOutcome(ProbeTimedOut) || nodePortCheck.hadOutcome(ProbeTimedOut):
+	case podProbe.hadOutcome(ProbeTimedOut) || nodePortProbe.hadOutcome(ProbeTimedOut):
 		hints += "; a time-out can mean that a NetworkPolicy or a firewall drops connections from this host"
 	}
 	return hints
@@ -273,7 +269,7 @@ func (p *Planner) explainState(n *node, path *podPath) string {
 		return "pods do not answer through " + through
 	case path.state == Down:
 		return "pods do not answer through " + through + "; " + p.whyNoRoute(n, path)
-	case !path.check.active():
+	case !path.tcpProbe.active():
 		return "there is no served pod to probe through " + through
 	case path.state == Pending:
 		return "pods are being probed through " + through
@@ -299,13 +295,13 @@ func (pa *podPath) describeWay() string {
 // whyNoRoute explains why headgate uses no route of its own for a path.
 func (p *Planner) whyNoRoute(n *node, path *podPath) string {
 	switch access := &n.accessByFamily[path.family]; {
-	case path.hostRouted:
+	case path.isUnmanaged:
 		return "headgate never overrides a route to the same destination: correct or remove that to " + path.hostRoute().To.String()
 	case access.noRouteReason != "":
 		return "no route is added: " + access.noRouteReason
 	case p.input.Observed.UnavailableReason != "":
 		return noVIPProcess // The VIP process, which installs the routes, is unavailable.
-	case path.failedTrials == 0: // A route via the node is possible, but was never tried. So a route to this destination is forbidden.
+	case path.failedTrials == 0: // A route via the node is possible, yet headgate has never tried it. So the destination must be forbidden.
 		return "no route is added: " + path.destinations[0].refusalReason
 	case access.podRouteTemplate.isOnLink():
 		return "a route through the node did not help"
@@ -326,7 +322,7 @@ func (t *Table) Describe(b *Backend, u *model.Upstream) ServiceReport {
 		r.UnreachableNodes = choice.UnreachedNodes
 		r.Unreachable = choice.AllDown
 	}
-	// Go through the peers that the proxy really uses (u.Peers), and take the way to each one from the choice.
+	// List the peers that the proxy really uses (u.Peers). The result of Choose only tells how each of them is reached.
 	chosen := make(map[netip.AddrPort]Peer, len(choice.Peers))
 	for _, peer := range choice.Peers {
 		chosen[peer.Address] = peer

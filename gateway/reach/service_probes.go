@@ -65,8 +65,8 @@ func worthProbing(p Peer) bool {
 	if p.Draining || p.Way == WayDirect { // WayDirect leaves the path to the kernel's routing, and never probes it
 		return false
 	}
-	// If the pods of a node do not answer although headgate has added a route via that node, the packets still arrive there. A NetworkPolicy
-	// is then a likely cause.
+	// A peer that is Down qualifies only if headgate has added a route via its node (WayRoute). The packets then arrive at that node, so a
+	// NetworkPolicy is a likely reason for the silence.
 	if p.State == Down {
 		return p.Way == WayRoute
 	}
@@ -107,7 +107,7 @@ func (s SNAT) Source(host Host, vip, hostAddress netip.Addr) (Source, bool) {
 	}
 	networkIndex := slices.IndexFunc(host.Networks, func(n Network) bool { return n.Prefix.Contains(vip) })
 	if networkIndex < 0 { // the VIP is outside the host's subnets
-		// By default, such a VIP is the source only if it is announced by BGP.
+		// By default, such a VIP is the source only if it is announced by BGP. If it is not the source, the host's address is.
 		vipMayBeSource := s.AlwaysVIP || s.BGP
 		return Source{Address: hostAddress}, !vipMayBeSource
 	}

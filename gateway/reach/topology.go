@@ -14,10 +14,6 @@ import (
 // This file works out the network topology: the address and next hop of each node, and its pod CIDRs ("blocks").
 // For example, a node has the address 192.0.2.11 on the network of eth0, and the block 10.244.1.0/24. If the block is safe to route,
 // the planner may later add the route "10.244.1.0/24 via 192.0.2.11 dev eth0".
-//
-// p.input has the Kubernetes objects (Snapshot), this host's networks and routes (Host), the settings (Options) and the forbidden
-// addresses (Deny). A prefixMap does longest-prefix matching, like a routing table: find returns the longest stored prefix that covers
-// its argument, and that prefix's value.
 
 // hostRouteEntry is an entry of the host's routing table that headgate did not add.
 type hostRouteEntry struct {
@@ -29,8 +25,9 @@ type hostRouteEntry struct {
 // usable reports whether the entry exists, and is not a blackhole, unreachable or prohibit route.
 func (entry hostRouteEntry) usable() bool { return entry.To.IsValid() && !entry.Discards }
 
-// buildHostRoutingTable builds the host's routing table. The first entry for a prefix wins, so connected networks go
-// first, and then routes by metric.
+// buildHostRoutingTable builds the host's routing table. It is a prefixMap, whose method find returns the longest stored prefix that covers
+// its argument, and that prefix's value. The first entry added for a prefix wins, so connected networks go first, and then routes by
+// metric.
 func buildHostRoutingTable(host Host) prefixMap[hostRouteEntry] {
 	var table prefixMap[hostRouteEntry]
 	for _, down := range []bool{false, true} { // working links come first, so they win if two links lead to one network
@@ -77,8 +74,8 @@ func (p *Planner) updateTopology() {
 	if at := slices.IndexFunc(clusters, (*cluster).isHome); at >= 0 {
 		p.home = clusters[at]
 	}
-	p.dropNodesInHomeBlocks() // disables the nodes of other clusters whose own address lies in a block of the home cluster
-	p.updateOtherNodes()      // records which node addresses belong to the other clusters
+	p.dropNodesInHomeBlocks()     // disables the nodes of other clusters whose own address lies in a block of the home cluster
+	p.indexNodesOfOtherClusters() // records which node addresses belong to the other clusters
 	for _, c := range clusters {
 		c.objects = nil // otherwise the nodes would keep an old snapshot in memory
 	}
@@ -204,8 +201,8 @@ func (p *Planner) accessTo(object *snapshot.Node, f family, addresses []netip.Ad
 			continue
 		}
 		_, entry := p.hostRoutes.find(singleIPPrefix(a))
-		// For NodePorts, take the first address to which the host has a route, because kube-proxy may not accept them on later addresses. The
-		// assignment repeats until such an address is found. If there is none, the last address stays.
+		// For NodePorts, take the first address to which the host has a route, because kube-proxy may not accept them on later addresses. If the
+		// host has a route to none, the last address stays.
 		if !access.routeToNode.usable() {
 			access.address = a
 			access.routeToNode = entry
@@ -263,7 +260,7 @@ func (p *Planner) tunnelTo(object *snapshot.Node, f family, allowed []netip.Addr
 func (p *Planner) connectedPodNetworks() map[netip.Prefix]bool {
 	networks := map[netip.Prefix]bool{}
 	for _, n := range p.nodeList {
-		// Look for the node that is this host. pickNodeAddresses has marked that node as ignored, so skip all nodes that are not.
+		// Look for the node that is this host. pickNodeAddresses has given that node an ignoreReason, so a node without one cannot be it.
 		if n.ignoreReason == "" {
 			continue
 		}
@@ -282,7 +279,7 @@ func (p *Planner) connectedPodNetworks() map[netip.Prefix]bool {
 func (p *Planner) assignBlocks() {
 	byAge := slices.Clone(p.nodeList)
 	slices.SortStableFunc(byAge, func(a, b *node) int { return a.object.Created.Compare(b.object.Created) })
-	podNetworks := p.connectedPodNetworks()
+	connectedPodNetworks := p.connectedPodNetworks()
 	for _, n := range byAge {
 		claimed := n.podCIDRs
 		n.podCIDRs = nil          // the loop below puts the accepted blocks back
@@ -296,9 +293,9 @@ func (p *Planner) assignBlocks() {
 				p.nodesByBlock.add(block, n)
 				continue
 			}
-			// Report the refusal only if it matters. It does not if headgate adds no routes at all, or if the host reaches the block anyway.
+			// Report the refusal only if a route is needed. None is needed if headgate may add no routes, or if the host reaches the block anyway.
 			_, entry := p.hostRoutes.find(block)
-			connectedToPodNetwork := podNetworks[entry.To]
+			connectedToPodNetwork := connectedPodNetworks[entry.To]
 			hasExactRoute := entry.To == block && !entry.connected && block.Bits() != 0 // a default route does not count
 			if p.input.Options.MayAddRoutes && !connectedToPodNetwork && !hasExactRoute {
 				n.addRefusal("", fmt.Sprintf("no route is added to the pod block %s (%s): %s; give the node another block",

@@ -55,7 +55,7 @@ func (t *translator) buildConfig() config.Config {
 			v.Addresses = append(v.Addresses, formatVIP(a.prefix))
 		}
 		c.VIP.Groups = append(c.VIP.Groups, v)
-		t.origins = append(t.origins, origin(g))
+		t.origins = append(t.origins, origin(g)) // becomes a comment on the group in the generated YAML
 		t.reportDifferences(g)
 	}
 	t.warnOfDefaultDelay(&c.VIP, groups)
@@ -181,9 +181,11 @@ func (t *translator) reserveName(g *group, taken map[string]bool) string {
 	}
 }
 
-// candidateNames lists the possible names for a group, best first, such as "vrrp-51", "vrrp-51-v6" and "vrrp-51-eth0". Groups can compete
-// for a name in two ways. An instance with addresses on several interfaces gives one group for each, and only the group on the instance's
-// own interface may get the plain name. And VRRP allows the same router ID once for IPv4 and once for IPv6, hence the suffix "-v6".
+// candidateNames lists the possible names for a group, best first, such as "vrrp-51", "vrrp-51-v6" and "vrrp-51-eth0".
+//
+// The suffix "-v6" is needed because VRRP allows the same router ID once for IPv4 and once for IPv6. The interface suffix is needed because
+// an instance with addresses on several interfaces gives one group for each. Only the group on the instance's own interface may get the
+// plain name.
 func (g *group) candidateNames(base string) []string {
 	withInterface := base + "-" + sanitizeName(g.iface)
 	onOwnInterface := g.iface == g.primary().iface
@@ -331,7 +333,8 @@ func hoistSharedSettings(v *config.VIP) {
 	}
 }
 
-// configureMembers builds the list of hosts that share the VIPs. It is sorted, so that it is the same on all hosts.
+// configureMembers builds the list of hosts that share the VIPs, from t.hosts, the addresses in the file and on the command line. The list
+// is sorted, so that it is the same on all hosts.
 func (t *translator) configureMembers(c *config.Config) {
 	slices.SortFunc(t.hosts, netip.Addr.Compare)
 	hosts := slices.DeleteFunc(slices.Compact(t.hosts), func(a netip.Addr) bool { return t.rejectIfVIP(c, a) })

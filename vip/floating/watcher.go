@@ -39,13 +39,11 @@ type Group interface {
 // Watcher follows the progress of other hosts' hooks. A hook is the administrator's command that makes the hosting provider route a
 // VIP to its new owner. Until the hook has succeeded, the VIP is pending, and its traffic may still arrive at this host. The Watcher
 // sends no requests while all VIPs are confirmed.
-//
-// An Assignment is the progress of one VIP's hook. Its State starts as Assigning, and it is Confirmed once the hook has succeeded.
 type Watcher struct {
 	group Group
 
 	mu    sync.Mutex               // guards known
-	known map[Ownership]Assignment // the latest result for each ownership
+	known map[Ownership]Assignment // for each ownership, the latest known progress of the owner's hook
 }
 
 // NewWatcher returns a Watcher, which starts polling when Run or Await is called.
@@ -90,7 +88,7 @@ func (w *Watcher) lookUp(o Ownership) Assignment {
 	if a, found := w.known[o]; found {
 		return a
 	}
-	return Assignment{VIP: o.VIP, Owner: o.Owner, State: Assigning}
+	return Assignment{VIP: o.VIP, Owner: o.Owner, State: Assigning} // The owner has not been asked yet.
 }
 
 // response is the result of Group.FetchAssignments.
@@ -106,7 +104,7 @@ func (w *Watcher) refresh(ctx context.Context) {
 	for _, o := range w.group.OwnedElsewhere() {
 		a := w.lookUp(o)
 		switch {
-		case a.Confirmed: // nothing more to ask
+		case a.Confirmed: // The hook has succeeded, so there is nothing more to ask.
 		case !w.group.HasHook(o.Owner):
 			a = Assignment{VIP: o.VIP, Owner: o.Owner, State: NoHook}
 		default:
@@ -145,7 +143,8 @@ func (r response) assignmentOf(o Ownership) Assignment {
 		if a.VIP != o.VIP {
 			continue
 		}
-		// Hide a failure that came after the confirmation. The owner is not polled again, so that failure would be shown forever.
+		// The hook runs repeatedly, so it may have failed after its first success. Hide that failure. The owner of a confirmed VIP is not polled
+		// again, so it would be shown forever.
 		if a.Confirmed {
 			return Assignment{VIP: o.VIP, Owner: o.Owner, State: Assigned, Confirmed: true}
 		}

@@ -64,7 +64,7 @@ func FromIngress(in *filter.Ingress) *Server {
 	// Record where the values were written, for later error messages.
 	server.URLSetting = urlSetting
 	server.HeadersSetting = in.Setting("auth-proxy-set-headers")
-	// Account for the memory that the URL and the ConfigMap with headers take in the proxy.
+	// Count the bytes that the URL and the ConfigMap with headers may add to the filter in the proxy's memory. Both figures are upper bounds.
 	in.Filters.Bytes += filter.URLBytes
 	if server.HeadersConfigMap.Name != "" {
 		in.Filters.Bytes += claim.MaxConfigMapBytes
@@ -211,5 +211,6 @@ func Annotations() []annotations.Annotation {
 		Values: annotations.BooleanValues, Default: "true", Example: "false", Risk: annotations.Low, DefaultIfInvalid: true,
 		Parse: annotations.Boolean(func(v *settings, on bool) { v.NoGlobal = !on }),
 	}}
+	// Family makes the annotations share one settings value, which starts as a copy of defaults.
 	return annotations.Family(defaults, append(needingAuthURL, standalone...))
 }

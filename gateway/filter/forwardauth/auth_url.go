@@ -145,9 +145,9 @@ func (s Server) allHeaders(env *filter.Env) ([]headerPair, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Many paths need the same list, so ParseOnce caches it for each version of the ConfigMap. The list also includes s.Headers, so the cache
-	// key must identify those too, but a slice cannot be a key. The pointer s.URL serves instead. Each parse of an Ingress allocates both
-	// anew, so the same pointer means the same headers.
+	// Many paths need the same list, so ParseOnce caches it. The cache key is the version of the ConfigMap and one more comparable value. That
+	// value must identify s.Headers, which are part of the list, but a slice is not comparable. The pointer s.URL stands in for it: both are
+	// allocated together whenever an Ingress is parsed.
 	ownHeadersIdentity := s.URL
 	headers, err := filter.ParseOnce(env, configMap, ownHeadersIdentity, func() ([]headerPair, error) {
 		var headers []headerPair
@@ -175,7 +175,7 @@ func (s Server) Describe() filter.Settings {
 		times = append(times, filter.Number(status, "any")+" "+filter.Milliseconds(ttlMs))
 	}
 	scheme := filter.IfElse(s.TLS, "https://", "http://")
-	url := scheme + cmp.Or(s.Host, model.HostOfRequest) + string(s.Target)
+	url := scheme + cmp.Or(s.Host, model.HostOfRequest) + string(s.Target) // HostOfRequest is the text "$host".
 	return filter.Settings{}.
 		Add("auth-url", url, "").
 		AddComputed("upstream of auth-url", cmp.Or(string(s.Upstream), "this gateway")+s.describeClass()).

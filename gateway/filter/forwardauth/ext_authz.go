@@ -22,8 +22,8 @@ func Kind() filter.Kind {
 		Prototype: Filter{},                // identifies the Go type of the settings
 		Access:    filter.Restricts,        // The filter is an access check.
 		Module:    "forwardauth.ext_authz", // the Lua module that runs it
-		// A change of these JSON fields does not count as a change of who is admitted. Both are in the call.Call of a Check: "path" is the
-		// rewritten path, and "profile" is the nginx location that forwards the call.
+		// If only these JSON fields of a Check change, the same clients are admitted as before. "path" is the request's path after rewrites, and
+		// "profile" is the nginx location that forwards the call.
 		FieldsIrrelevantToAccess: []string{"path", "profile"},
 		GatewayAPI:               filter.Reads(gatewayv1.HTTPRouteFilterExternalAuth, fromRule), // fromRule parses filters of this type
 	}

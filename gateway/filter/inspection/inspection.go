@@ -16,7 +16,7 @@ import (
 func Kind() filter.Kind {
 	return filter.Kind{
 		Prototype:            Filter{},
-		Access:               filter.MayRestrict,
+		Access:               filter.MayRestrict,   // it is an access check only with some settings
 		Module:               "inspection.handler", // the Lua module that runs the filter
 		SkippableInAuthCalls: true,                 // it may be skipped in the gateway's own calls to an authentication server
 		Annotations:          declareAnnotations(), Ingress: fromIngress,
@@ -29,9 +29,12 @@ func Kind() filter.Kind {
 
 // Filter is only a marker that makes a route fail closed. It does nothing in the proxy.
 //
-// Enabling ModSecurity changes the route's profile, which needs a reload of nginx. Until then, the workers lack that profile. They serve a
-// route without filters with the default profile, and so without inspection. For a route with any filter, they respond with 503 instead. So
-// Resolve keeps this filter on exactly those routes that must never be served without inspection.
+// Enabling ModSecurity changes the route's profile, and the workers get a new profile only with a reload of nginx. What they do until then
+// depends on the route:
+//   - A route without filters is served with the default profile, and so without inspection.
+//   - A route with any filter responds with 503.
+//
+// So Resolve keeps this filter on exactly those routes that must never be served without inspection.
 type Filter struct {
 	Firewall model.Firewall `json:"-"`
 }

@@ -11,15 +11,17 @@ import (
 // Cluster holds the endpoints (peers) that a backend has in one of several Kubernetes clusters.
 type Cluster struct {
 	Name string `json:"name"`
-	// Weight is the cluster's share of new connections. A cluster with weight 0 still keeps its existing UDP sessions and sticky clients.
+	// Weight is the cluster's share of new connections. With 0, it gets none unless it is a Standby, but keeps its existing UDP sessions and
+	// sticky clients.
 	Weight uint16 `json:"weight,omitempty"`
 	// Standby is set for a cluster that gets connections only when the weighted clusters fail.
 	Standby bool   `json:"standby,omitempty"`
 	Peers   []Peer `json:"peers,omitempty"`
 }
 
-// clustersOf converts the clusters of an upstream for the relay's Table. A cluster that gets traffic has a positive weight there. A cluster
-// that gets none has the weight 0, and is listed only if it is healthy. The result is nil for an upstream with a single cluster.
+// clustersOf converts the clusters of an upstream for the relay's Table. A cluster that currently gets traffic has a positive weight there.
+// Any other cluster, such as an idle standby, has the weight 0, and is listed only if it is healthy. The result is nil for an upstream with
+// a single cluster.
 func clustersOf(u *model.Upstream) []Cluster {
 	if u.Clusters == nil {
 		return nil
@@ -94,8 +96,8 @@ func (b *balancer) updateClusters(wanted []Cluster) {
 }
 
 // rank returns a cluster's priority for the next connection attempt; lower is better. tried lists the peers to which this connection has
-// already failed. Each such failure in the cluster adds 2, and being a standby adds 3. So a standby loses to a cluster with one failure,
-// which may be the fault of a single pod, but beats a cluster with two.
+// already failed. An untried standby has the rank 3. After one failure, which may be the fault of a single pod, a regular cluster has the
+// rank 2, and still beats the standby. After two failures, it has the rank 4, and the standby takes over.
 func (c *cluster) rank(tried []netip.AddrPort) int {
 	const failurePenalty, standbyPenalty = 2, 3
 	rank := 0

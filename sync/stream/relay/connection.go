@@ -46,12 +46,13 @@ type connState struct {
 }
 
 // admit assigns the connection to a service, counts it, and checks the source ranges and the connection limit.
-// An outcome is what the access log reports for a connection. Throughout this file, a step returns outcomeServed for "no failure so far",
-// and any other outcome ends the connection.
+//
+// The result is an outcome, which is what the access log reports for a connection. Throughout this file, outcomeServed means "no failure so
+// far", and any other outcome ends the connection.
 func (c *connState) admit(s *service, sender netip.Addr) outcome {
 	c.service = s
-	s.acquire()
-	s.connections.Add(1)
+	s.acquire()          // counts the connection as open, until release is called
+	s.connections.Add(1) // the total, for the status
 	switch {
 	case !s.admits(sender):
 		return denied
@@ -177,8 +178,7 @@ func (c *connection) readPreface(l *loop) {
 }
 
 // parsePreface consumes the PROXY header, and reads the server name. The ClientHello stays in c.Front.Pending, because it must be
-// forwarded. If the preface is incomplete, the error is errIncomplete. The outcome is then a failure, which the caller reports only if no
-// more data can arrive.
+// forwarded. An incomplete preface gives the error errIncomplete, together with the outcome to report if no more data arrives.
 func (c *connection) parsePreface(l *loop) (outcome, error) {
 	if c.NeedsProxyHeader {
 		fromHeader, rest, err := parseProxyHeader(c.Front.Pending, c.flow)

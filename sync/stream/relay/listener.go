@@ -39,9 +39,9 @@ type listener struct {
 	fd       int   // noFD while it is not open
 	err      error // why the last attempt to open it failed
 	services servicesByName
-	// unnamed is a placeholder service for the connections whose server name has not been read yet.
-	unnamed  *service
-	sessions map[flow]*session // only for UDP
+	// placeholder is the service of the connections whose server name has not been read yet.
+	placeholder *service
+	sessions    map[flow]*session // only for UDP
 }
 
 // bind opens the socket. siblings are the relay's open sockets that overlap with it, as 0.0.0.0:53 does with 192.0.2.1:53. Overlapping
@@ -157,7 +157,7 @@ func (li *listener) ready(l *loop, _ uint32) {
 	// placeholder service.
 	s := li.services[""]
 	if s == nil {
-		s = li.unnamed
+		s = li.placeholder
 		c.NeedsServerName = true
 	}
 	c.NeedsProxyHeader = s.AcceptProxy // The connection must begin with a PROXY protocol header.

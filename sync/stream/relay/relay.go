@@ -35,7 +35,7 @@ type relay struct {
 	loops           []*loop
 	stopEventFD     int // an eventfd that wakes all loops at shutdown
 	stopped         atomic.Bool
-	files           runtimeFiles // Lock is the lock file, Control the daemon's control socket, and Intake the socket for handovers
+	files           runtimeFiles // the descriptors of the lock file, the daemon's control socket, and the socket for handovers (Intake)
 	freeConnections atomic.Int64 // how many more connections the limit allows
 	accessLog       accessLog
 	upgrades        int // how often the process has replaced its binary
@@ -144,8 +144,8 @@ func (r *relay) updateServices(streams []Stream, now time.Time) {
 		s.removedAt = time.Time{}
 		// Divide maxBindings equally among the namespaces that use affinity, and then among the sticky streams of each namespace. For example, if
 		// 2 namespaces use affinity, and this one has 3 sticky streams, each of those streams gets a sixth.
-		parts := len(stickyStreamsByNamespace) * stickyStreamsByNamespace[want.Namespace]
-		s.split.update(want.allBackends(), maxBindings/max(1, parts)) // s.split chooses among the stream's weighted backends
+		shareDivisor := len(stickyStreamsByNamespace) * stickyStreamsByNamespace[want.Namespace]
+		s.split.update(want.allBackends(), maxBindings/max(1, shareDivisor)) // s.split chooses among the stream's weighted backends
 		r.currentServices = append(r.currentServices, s)
 	}
 	r.pruneServices(now)
@@ -209,10 +209,10 @@ func (r *relay) updateListeners() {
 		}
 		li := r.ensureListener(s.port())
 		// Services with a server name share their port. A new connection cannot be assigned to one of them until its ClientHello is read, so it
-		// first belongs to a placeholder service, li.unnamed. Set that up when the port gets its first service.
+		// first belongs to a placeholder service. Set that up when the port gets its first service.
 		if s.ServerName != "" && len(li.services) == 0 {
-			li.unnamed = r.ensureService(Key{Address: s.Address, Transport: model.TCP})
-			li.unnamed.AcceptProxy = s.AcceptProxy
+			li.placeholder = r.ensureService(Key{Address: s.Address, Transport: model.TCP})
+			li.placeholder.AcceptProxy = s.AcceptProxy
 		}
 		li.services[s.ServerName] = s
 	}

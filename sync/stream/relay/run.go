@@ -38,8 +38,8 @@ type Config struct {
 	// TLSArgs are the arguments that start this binary as the TLS child process, which calls relaytls.Serve on its standard input.
 	TLSArgs []string
 	// StoreSockets, if not nil, is called when Run ends. It keeps the relay's sockets open outside the process, for example in systemd's file
-	// descriptor store. Its argument maps a key to each descriptor. The next process gets the sockets under other descriptor numbers, and
-	// recognizes them by these keys.
+	// descriptor store. Its argument maps a key to each descriptor. The next process gets the same sockets with other descriptor numbers, so
+	// it needs the keys to tell which socket is which.
 	StoreSockets func(map[int]int) error
 	// InheritedSockets holds the descriptors that the previous process has stored, under the same keys. With them, all connections continue.
 	InheritedSockets map[int]int
@@ -116,7 +116,7 @@ func (r *relay) initState(c Config) (err error) {
 		}
 		r.loadStoredTable(c.TableFile)
 	default:
-		// open skips the files that already have a descriptor. Here none has, so it opens the lock file and both Unix sockets.
+		// The method open opens each file that has no descriptor yet. Here, these are the lock file and both Unix sockets.
 		nothingInherited := runtimeFiles{Lock: noFD, Control: noFD, Intake: noFD}
 		r.files, err = nothingInherited.open(c.Dir)
 		if err != nil {
@@ -157,7 +157,7 @@ func (r *relay) maintain(ctx context.Context, c Config, tableLoaded <-chan struc
 	everyMinute := time.NewTicker(time.Minute)
 	defer everySecond.Stop()
 	defer everyMinute.Stop()
-	// lastSeenBinary starts as the running binary. It is nil after an error, and then differs from every file.
+	// lastSeenBinary starts as the running binary. If Stat fails, it is nil, and any file on disk counts as new.
 	lastSeenBinary, _ := os.Stat("/proc/self/exe")
 	for {
 		select {

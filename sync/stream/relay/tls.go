@@ -10,10 +10,9 @@ import (
 	"headgate/sync/stream/relaytls"
 )
 
-// The relay (headgate's stream process) proxies TCP connections in epoll event loops (type loop). A connection has two sides: Front is the
-// socket to the client, and Back is the socket to the peer, which is a backend endpoint. c.service is the route to which the connection
-// belongs, such as a TLSRoute. This file adds TLS to either side: beginHandshake hands the socket to a child process, and
-// readHandshakeResult resumes the connection.
+// The relay (headgate's stream process) proxies TCP connections in epoll event loops. A connection has two sides: Front is the socket to
+// the client, and Back is the socket to the peer, which is a backend endpoint. This file adds TLS to either side: beginHandshake hands the
+// socket to a child process, and readHandshakeResult resumes the connection.
 
 // tlsSettingsKey is the key under which the relay stores TLS settings. Exactly one field is set. For TLS from clients, it is the Gateway
 // listener that has the certificates. For TLS to a backend, it is the backend's "identity", which is the ID of its TLS settings.
@@ -52,7 +51,7 @@ func (c *connection) handshakeSide() *side {
 // false, and sweepHandshake tries again.
 func (c *connection) sendToTLSChild(l *loop) {
 	s := c.handshakeSide()
-	key := tlsSettingsKey{listener: c.service.Listener}
+	key := tlsSettingsKey{listener: c.service.Listener} // c.service is the connection's route, such as a TLSRoute.
 	// The preface is passed to the child with the socket. For a handshake with the client, it holds the bytes that the relay has already read
 	// from the client. For a handshake with the peer, it is the PROXY header, which must be sent before the handshake.
 	preface := c.Front.Pending
@@ -93,7 +92,7 @@ func (c *connection) readHandshakeResult(l *loop, s *side) {
 	switch n, errno := receive(s.FD, l.buffer[:1]); {
 	case errno == unix.EAGAIN: // no result yet
 	case n == 0 || l.buffer[0] != relaytls.Established:
-		// The child has closed the socket, or the byte is the start of an error message. Read the rest of that message.
+		// The handshake has failed. Either the child has closed the socket (n is 0), or the byte starts an error message. Read the rest of it.
 		more, _ := receive(s.FD, l.buffer[n:maxErrorBytes])
 		c.failHandshake(l, cmp.Or(string(l.buffer[:n+more]), "the TLS process has closed the connection"))
 	case c.Handshake.WithPeer:

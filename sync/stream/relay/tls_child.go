@@ -115,8 +115,8 @@ func (c *tlsChild) sendSocket(fd int, settings *tlsSettings, preface []byte) (in
 	return relayEnd, nil
 }
 
-// tlsSettings holds the TLS settings for one Gateway listener, or for connecting to backends. The latter kind is called an identity. The
-// settings are passed to the child in an in-memory file (memfd), which is created for the first connection that needs it.
+// tlsSettings holds the TLS settings for one Gateway listener, or for connecting to backends. They are passed to the child in an in-memory
+// file (memfd), which is created for the first connection that needs it.
 type tlsSettings struct {
 	relaytls.Settings
 
@@ -145,7 +145,8 @@ func (s *tlsSettings) open() (*os.File, relaytls.ID, error) {
 	return s.file, s.id, nil
 }
 
-// updateTLS replaces all TLS settings with the listener certificates and backend identities from the relay's new configuration.
+// updateTLS replaces all TLS settings with those in t, the relay's new configuration. Its Identities are the settings for connecting to
+// backends, and its Certificates are for the listeners.
 func (r *relay) updateTLS(t *Table) {
 	for _, s := range r.tls {
 		if s.file != nil {
@@ -153,8 +154,8 @@ func (r *relay) updateTLS(t *Table) {
 		}
 	}
 	r.tls = map[tlsSettingsKey]*tlsSettings{}
-	for id, peer := range t.Identities {
-		r.tls[tlsSettingsKey{identity: id}] = &tlsSettings{Settings: relaytls.Settings{Peer: peer}}
+	for id, backendTLS := range t.Identities {
+		r.tls[tlsSettingsKey{identity: id}] = &tlsSettings{Settings: relaytls.Settings{Peer: backendTLS}}
 	}
 	for _, s := range t.Streams {
 		server := relaytls.Settings{OnlyTLS13: t.OnlyTLS13}

@@ -26,8 +26,8 @@ const (
 // JSON when the relay upgrades its binary.
 type session struct {
 	connState
-	// Sender is the flow of the client's datagrams: their real source address, and the local address to which they are sent. Replies go back
-	// to that source. If a PROXY header names another client, only connState.flow has that client.
+	// Sender has the real source and destination addresses of the datagrams, and replies go back to that source. Behind a proxy, the source is
+	// the proxy. The original client from the PROXY header is then in connState.flow.
 	Sender         flow          `json:"Sender"`
 	PeerFD         int           `json:"FD"`
 	BytesIn        uint64        `json:"BytesIn"`
@@ -85,8 +85,7 @@ func (li *listener) forward(l *loop, svc *service, sender flow, data []byte) {
 		s = nil
 	}
 	// With AcceptProxy, the sender is a proxy that adds PROXY headers. Some proxies put one before every datagram, and others only before the
-	// first. So the first datagram of a session must have a header. A later datagram has one only if it starts with the signature of version
-	// 2.
+	// first. So a header is required in the first datagram of a session. In later datagrams, it is recognized by its signature.
 	mayHaveHeader := s == nil || bytes.HasPrefix(data, []byte(signatureV2))
 	if svc.AcceptProxy && mayHaveHeader {
 		var err error

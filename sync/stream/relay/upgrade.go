@@ -24,8 +24,6 @@ import (
 // The relay (headgate's stream process) can switch to a new binary without dropping a connection. upgrade writes the relay's state as JSON
 // to an in-memory file, and calls execve with all sockets still open. The new binary then reads that file in resumeAfterUpgrade.
 //
-// A Stream is the configuration of one TCP, UDP or TLS route, and a service is the runtime state of that route.
-//
 // Some JSON keys differ from their field names. They must not change, because the state passes between different releases.
 
 // StateFormat is the version of the state that the relay passes to its new binary in an upgrade. When a binary is run with the flag
@@ -51,16 +49,17 @@ type state struct {
 	Children      []int           `json:"Children"` // PIDs of the TLS child processes
 }
 
-// serviceState is the saved state of one stream (a TCP, UDP or TLS route), with its open connections and UDP sessions.
+// serviceState is the saved state of one service, with its open connections and UDP sessions. A service is the runtime state of a TCP, UDP
+// or TLS route, and its Stream is the route's configuration.
 type serviceState struct {
 	Stream   Stream       `json:"Stream"`
 	Removed  time.Time    `json:"Removed"` // when the stream was removed from the configuration, or zero
 	Counters StreamStatus `json:"Counters"`
-	// StickyClients is the session affinity of a stream without Stream.Backends. It has the endpoint of each client IP.
+	// StickyClients has the endpoint to which session affinity has bound each client IP. It is for a stream with a single backend.
 	StickyClients map[netip.Addr]binding `json:"Bound"`
 	Connections   []*connection          `json:"Connections"`
 	Sessions      []*session             `json:"Sessions"`
-	// StickyClientsByBackend replaces StickyClients for a stream with Stream.Backends, and has such a map for each backend.
+	// StickyClientsByBackend replaces StickyClients if the stream has a weighted list of backends (Stream.Backends).
 	StickyClientsByBackend map[model.UpstreamID]map[netip.Addr]binding `json:"BoundTo"`
 	// AwaitingTLS lists the connections whose TLS handshake is not done yet. They are kept out of Connections, because the new binary may be
 	// of an older release without TLS support, which would forward them unencrypted. Such a binary ignores this field.
@@ -140,25 +139,24 @@ func (r *relay) save() *state {
 	for _, s := range r.services {
 		stateOf(s) // Save the service even if it has no open connection.
 	}
-	// Find the connections through their file descriptors. owner is the object that handles a descriptor's events. A session is a UDP
-	// exchange, and a side is one of the two sockets of a TCP connection.
+	// Find the connections through their file descriptors. owner is the object that handles a descriptor's events.
 	for fd, owner := range r.descriptors() {
 		switch owner := owner.(type) {
 		case handoverConn:
 			out.HandoverConns = append(out.HandoverConns, owner)
 		case *listener:
 			out.Listeners[fd] = owner.port
-		case *session:
+		case *session: // a UDP exchange between one client and one endpoint
 			s := stateOf(owner.service)
 			s.Sessions = append(s.Sessions, owner)
-		case *side:
+		case *side: // one of the two sockets of a TCP connection
 			c := owner.conn
 			s := stateOf(c.service)
 			if owner != &c.Front {
-				continue // A connection has two sides, and is saved only for its client side.
+				continue // Save each connection only once, at its client side (Front).
 			}
 			backendHandshakePending := c.PeerTLS && !c.Connected // the backend needs TLS, and the connection to it is not ready yet
-			if c.Handshake != nil || backendHandshakePending {
+			if c.Handshake != nil || backendHandshakePending {   // Handshake is set while one is in progress.
 				s.AwaitingTLS = append(s.AwaitingTLS, c)
 			} else {
 				s.Connections = append(s.Connections, c)

@@ -26,8 +26,10 @@ import (
 func (st *Stage) UpdateCertificateOrders(changedHosts []model.HostKey) {
 	orders := &st.CertificateOrders
 	gateways := &st.placement.Gateways
-	// Orders come from Gateway listeners and from Ingress hosts. Without Gateways there is no conflict, because an earlier stage already lets
-	// only the namespace of a host's oldest Ingress place an order.
+	// The orders must be sorted out again if they have changed themselves (Stale), or if a conflict between them may have begun or ended.
+	//
+	// A conflict needs a Gateway. Among Ingresses alone, an earlier stage already lets only the namespace of a host's oldest Ingress place an
+	// order.
 	hasOrders := len(gateways.Orders) > 0 || len(orders.ByIngressHost) > 0
 	hasGateways := len(gateways.Sites) > 0 // Sites has one entry for each Gateway.
 	mayConflict := hasGateways && hasOrders
@@ -35,7 +37,7 @@ func (st *Stage) UpdateCertificateOrders(changedHosts []model.HostKey) {
 	// A changed host may give a hostname another owner, and a changed Secret may turn a first order into a renewal.
 	inputsChanged := len(changedHosts) > 0 || len(st.Inputs.DirtySecrets) > 0
 	conflictsMayHaveChanged := inputsChanged && (mayConflict || couldConflictInLastBuild)
-	if !orders.Stale && !conflictsMayHaveChanged { // Stale is set when the requested orders themselves change.
+	if !orders.Stale && !conflictsMayHaveChanged {
 		return
 	}
 	// Index the hosts of Gateway API routes. One hostname can be served on several listeners.
@@ -103,11 +105,10 @@ func (st *Stage) conflictingOwner(order placement.ListenerOrder, routeHosts []mo
 // ownerOfHostname returns the oldest Ingress or Gateway API route that serves a hostname, or nil.
 func (st *Stage) ownerOfHostname(name model.HostName, routeHosts []model.HostKey) *versions.Version {
 	var candidates []*versions.Version
-	// Add the oldest Ingress that has the hostname in a rule, or else the oldest that has it as an alias. Both indexes list the oldest first,
-	// and Served is the version of the Ingress that is in effect. sharedHostKey leaves out the Ingress classes that have dedicated addresses,
-	// because Gateways are never served there.
+	// Add the oldest Ingress that has the hostname in a rule, or else the oldest that has it as an alias. Both indexes list the oldest first.
+	// sharedHostKey leaves out the Ingress classes with dedicated addresses, because Gateways are never served there.
 	if ingresses := st.Inputs.IngressesByHost[sharedHostKey(name)]; len(ingresses) > 0 {
-		candidates = append(candidates, ingresses[0].Served)
+		candidates = append(candidates, ingresses[0].Served) // Served is the version of the Ingress that is in effect.
 	} else if aliases := st.Inputs.AliasClaimsByHost[sharedHostKey(name)]; len(aliases) > 0 {
 		candidates = append(candidates, aliases[0].Entry.Served)
 	}

@@ -25,9 +25,7 @@ import (
 //
 // The methods below belong to nameContest, which decides whether Ingresses or Gateway listeners get one hostname, c.name. The Ingresses
 // share one virtual host for that name, whose key is sharedHostKey(c.name). Gateway API routes have one virtual host on each listener,
-// whose key is c.name.On(listener). c.assignment.gateways lists the ports and listeners of all Gateways.
-//
-// Not every namespace may get a certificate for the hostname. A solver is "permitted" if solverNamespaces lists its namespace.
+// whose key is c.name.On(listener).
 
 const (
 	challengePort = 80
@@ -44,20 +42,20 @@ func (c *nameContest) pathsOf(ingressEntry *core.Entry) *claim.Host {
 
 // placeSolvers adds the solvers for the hostname to the listeners that receive its challenges.
 func (c *nameContest) placeSolvers() {
-	last := c.solverHosts[c.name] // by listener, the virtual hosts to which the previous build has added solvers
-	next := c.hostsWithSolvers(last)
+	previousHosts := c.solverHosts[c.name] // by listener, the virtual hosts to which the previous build has added solvers
+	newHosts := c.hostsWithSolvers(previousHosts)
 	delete(c.solverHosts, c.name)
-	if next != nil {
-		c.solverHosts[c.name] = next
+	if newHosts != nil {
+		c.solverHosts[c.name] = newHosts
 	}
-	// Each entry of ChangedHosts replaces a host in the proxy's configuration. Add the hosts whose solvers have changed. An earlier stage
-	// may also have put a rebuilt host there, which lacks the solvers, so overwrite such an entry too.
-	affectedListeners := slices.Collect(maps.Keys(last))
-	affectedListeners = slices.AppendSeq(affectedListeners, maps.Keys(next))
+	// Each entry of ChangedHosts replaces a host in the proxy's configuration. A host needs a new entry in two cases: its solvers have
+	// changed, or an earlier stage has rebuilt it and stored it there without the solvers.
+	affectedListeners := slices.Collect(maps.Keys(previousHosts))
+	affectedListeners = slices.AppendSeq(affectedListeners, maps.Keys(newHosts))
 	for _, id := range affectedListeners {
 		key := c.name.On(id)
 		_, alreadyChanged := c.ChangedHosts[key]
-		if alreadyChanged || last[id] != next[id] {
+		if alreadyChanged || previousHosts[id] != newHosts[id] {
 			c.ChangedHosts[key] = c.builtHost(key) // the copy from c.solverHosts if there is one, and otherwise the host without solvers
 		}
 	}
@@ -70,7 +68,7 @@ func (c *nameContest) hostsWithSolvers(last map[model.ListenerID]*model.Host) ma
 		return nil
 	}
 	var hosts map[model.ListenerID]*model.Host
-	for _, port := range c.assignment.gateways.Ports {
+	for _, port := range c.assignment.gateways.Ports { // the ports of all Gateways
 		if !c.mayReceiveChallenges(port) || len(hosts) == maxSolverListeners {
 			continue
 		}
@@ -99,8 +97,11 @@ func (c *nameContest) listenerOn(port *model.Port) model.ListenerID {
 	return id
 }
 
-// withSolvers returns the listener's virtual host with the permitted solvers added, or nil if there are none. last is the result from the
-// previous build. If nothing has changed, withSolvers returns that same pointer, so that the caller can compare pointers.
+// withSolvers returns the listener's virtual host with the permitted solvers added, or nil if there are none. A solver is "permitted" if
+// its namespace may get a certificate for the hostname, which solverNamespaces decides.
+//
+// last is the result from the previous build. If nothing has changed, withSolvers returns that same pointer, so that the caller can compare
+// pointers.
 func (c *nameContest) withSolvers(id model.ListenerID, last *model.Host) *model.Host {
 	var listenerRoutes, solverRoutes []*model.Route
 	if listenerHost := c.gatewayRoutes.Hosts[c.name.On(id)]; listenerHost != nil {
@@ -173,17 +174,17 @@ func (c *nameContest) solverNamespaces(id model.ListenerID) map[string]bool {
 	gateway := assignment.listenerOwners[id].gateway
 	// Look at the listener id itself, and at the TLS listeners of the same Gateway.
 	for _, port := range assignment.gateways.Ports {
-		other := c.listenerOn(port)
-		isTLSOfSameGateway := port.Scheme != model.HTTP && assignment.listenerOwners[other].gateway == gateway
-		if other != id && !isTLSOfSameGateway {
+		listenerOnPort := c.listenerOn(port)
+		isTLSOfSameGateway := port.Scheme != model.HTTP && assignment.listenerOwners[listenerOnPort].gateway == gateway
+		if listenerOnPort != id && !isTLSOfSameGateway {
 			continue
 		}
-		routes, host := c.servingRoutes(other)
+		routes, host := c.servingRoutes(listenerOnPort)
 		for _, route := range routes {
 			namespaces[gateway.Namespace] = true
-			// The route's namespace qualifies too, with one exception. A policy may delegate only some paths of the host to that namespace, such as
-			// /shop. If these paths do not include the challenge path, ACMEDeniedHosts lists the host.
-			if !slices.Contains(route.ACMEDeniedHosts, host.On(other)) {
+			// The route's namespace qualifies too, with one exception. Suppose that a policy lets it serve only /shop on the host. It must then not
+			// serve the challenge path, and ACMEDeniedHosts lists the host.
+			if !slices.Contains(route.ACMEDeniedHosts, host.On(listenerOnPort)) {
 				namespaces[route.Meta.Namespace] = true
 			}
 		}
@@ -212,12 +213,14 @@ func (c *nameContest) servingRoutes(id model.ListenerID) (routes []*versions.Ver
 }
 
 // competingIngress returns the Ingress that competes with the listener id for the hostname. Normally that is the argument oldest, the
-// oldest Ingress for the hostname. Solvers must not change who serves the hostname, so they need two corrections:
-//   - A permitted solver does not compete, because its path has been copied to the listener. If no other Ingress competes,
-//     competingIngress reserves the hostname for the listener, and returns nil.
-//   - A solver may "displace" another Ingress. For example, an Ingress for *.example.com serves shop.example.com, until a solver for
-//     exactly that name takes precedence over the wildcard. The displaced Ingress still wants the hostname, so it competes in the
-//     solver's place.
+// oldest Ingress for the hostname. But creating a solver must not change who serves the hostname, which takes two corrections.
+//
+// First, a permitted solver does not compete, because its path has been copied to the listener. If no other Ingress competes,
+// competingIngress reserves the hostname for the listener, and returns nil.
+//
+// Second, a solver may "displace" another Ingress. For example, an Ingress for *.example.com serves shop.example.com, until a solver for
+// exactly that name takes precedence over the wildcard. The displaced Ingress still wants the hostname, so it competes in the solver's
+// place.
 func (c *nameContest) competingIngress(port *model.Port, id model.ListenerID, oldest *versions.Version) *versions.Version {
 	if _, hasSolver := c.ingresses.SolverNames[c.name]; !hasSolver || id == "" {
 		return oldest
@@ -237,14 +240,14 @@ func (c *nameContest) competingIngress(port *model.Port, id model.ListenerID, ol
 
 	oldestRoute := slices.MinFunc(routes, func(a, b *versions.Version) int { return a.Meta.Created.Compare(b.Meta.Created) })
 	ingressesOldestFirst := c.Inputs.IngressesByHost[sharedHostKey(c.name)]
-	// The displaced Ingress competes only if solvers alone have displaced it, and no ordinary Ingress has a rule for the hostname. It is
-	// returned as the competitor unless the route is older.
+	// If all Ingresses with a rule for the hostname are solvers, the displaced Ingress is the competitor, unless the route is older.
 	if displaced != nil && !slices.ContainsFunc(ingressesOldestFirst, c.hasNonSolverPaths) {
 		if !oldestRoute.Meta.Created.Before(displaced.Meta.Created) {
 			return displaced
 		}
-		// The route is older, so the displaced Ingress is out of the contest. If that Ingress has served the hostname as an alias, record its
-		// loss. BlockCheckBypasses later uses that record to make sure that no request bypasses the Ingress's access control.
+		// The route is older, so the displaced Ingress is out of the contest. If that Ingress has served the hostname as an alias, its requests
+		// go to the route instead. Record that conflict, so that BlockCheckBypasses can make sure that they do not bypass the Ingress's access
+		// control.
 		if alias != nil && !alias.Redirect {
 			c.conflicts = append(c.conflicts, core.HostConflict{
 				Winner: c.name.On(id), Loser: alias.OriginalHost, MutualTLSListener: c.listenerIfMutualTLS(id),

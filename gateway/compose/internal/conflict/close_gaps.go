@@ -23,11 +23,6 @@ import (
 // gap by making the Ingress's route reject the requests for /admin with 503. Some gaps are only reported, for example if the two objects
 // are in different namespaces. protection.FindGaps decides which.
 //
-// If an edit makes an object invalid, its last good version stays in use. A rule that the edit has removed is then still served, and is
-// called "withdrawn".
-//
-// A "wider" host matches more hostnames, as *.example.com does compared with shop.example.com.
-//
 // A virtual host belongs either to Ingresses or to Gateway API routes, and only the latter kind has a Listener. A host that is stored in
 // st.ChangedHosts replaces its entry in the model, which is the configuration for the proxy.
 
@@ -81,8 +76,9 @@ func (st *Stage) hostsThatMayHaveGaps() map[model.HostKey][]core.HostConflict {
 			if conflict.Winner.Listener == "" {
 				continue
 			}
-			// On a Gateway listener, a request that the winner does not match falls through to the wider hosts. So they get requests of the loser
-			// too, and must be checked. Setting Name limits that check to the requests for the winner's hostname.
+			// On a Gateway listener, a request that the winner does not match falls through to the wider hosts, for example from shop.example.com to
+			// *.example.com. So these get requests of the loser too, and must be checked. Setting Name limits that check to the requests for the
+			// winner's hostname.
 			conflict.Name = conflict.Winner.Name
 			for _, wider := range st.widerHosts(conflict.Winner) {
 				conflictsByHost[wider.Key()] = append(conflictsByHost[wider.Key()], conflict)
@@ -92,9 +88,11 @@ func (st *Stage) hostsThatMayHaveGaps() map[model.HostKey][]core.HostConflict {
 	return conflictsByHost
 }
 
-// mayOpenGap reports whether a conflict needs checking. It does if the loser has access checks of its own, or if a listener requires client
-// certificates. It also does if the winner is a suspect, or keeps the hostname only through a last good version. Most conflicts during a
-// migration are none of these.
+// mayOpenGap reports whether a conflict needs checking. Most conflicts during a migration do not. One of these must apply:
+//   - The winner is a suspect, which may have a gap even without a conflict.
+//   - The winner keeps the hostname only because an invalid edit has left its last good version in use.
+//   - A listener requires client certificates.
+//   - The loser has access checks of its own.
 func (st *Stage) mayOpenGap(conflict core.HostConflict) bool {
 	_, winnerIsSuspect := st.Gaps.Suspects[conflict.Winner]
 	involvesClientCertificates := conflict.MutualTLSListener != ""
@@ -162,35 +160,35 @@ func (st *Stage) closeGapsOfHost(host *model.Host, conflicts []core.HostConflict
 	// List every host that the result depends on. UnservedProtectedPaths is a model.Host too. It holds the protected Ingress paths that are
 	// not served, for example because an older Ingress has the same path.
 	inputs := append(st.widerHosts(key), host, st.ingressHost(key).UnservedProtectedPaths)
-	next := &gapCheckResult{inputs: inputs, conflicts: slices.Compact(conflicts), host: host}
-	for _, conflict := range next.conflicts {
-		next.inputs = append(next.inputs, st.builtHost(conflict.Winner), st.builtHost(conflict.Loser))
-		next.inputs = append(next.inputs, st.widerHostsOfLoser(conflict)...)
+	result := &gapCheckResult{inputs: inputs, conflicts: slices.Compact(conflicts), host: host}
+	for _, conflict := range result.conflicts {
+		result.inputs = append(result.inputs, st.builtHost(conflict.Winner), st.builtHost(conflict.Loser))
+		result.inputs = append(result.inputs, st.widerHostsOfLoser(conflict)...)
 	}
-	last := st.gapCheckResults[key]
-	if last != nil && slices.Equal(last.inputs, next.inputs) && slices.Equal(last.conflicts, next.conflicts) {
-		next = last
+	cached := st.gapCheckResults[key]
+	if cached != nil && slices.Equal(cached.inputs, result.inputs) && slices.Equal(cached.conflicts, result.conflicts) {
+		result = cached
 	} else {
 		served := protection.RulesOf(key, host.Routes)
 		// The baseline is the access control that the configuration gives to every route.
 		baseline := protection.Baseline{Checks: st.CommonChecksIn(key.Class), Policies: st.Options.PoliciesOf(string(key.Class))}
-		hidden := st.hiddenRules(host, served, next.conflicts)
+		hidden := st.hiddenRules(host, served, result.conflicts)
 		found := protection.FindGaps(served, hidden, baseline, st.Options.Listeners)
-		next.host = st.withClosings(host, found)
-		next.gaps = found.Gaps
+		result.host = st.withClosings(host, found)
+		result.gaps = found.Gaps
 	}
-	// The model must end up with next.host. Without any action, it would keep hostInModel from the previous build. But if an earlier stage has
-	// rebuilt the host, ChangedHosts has that host without its gaps closed, and this entry must be overwritten in any case.
+	// Put result.host into ChangedHosts if the model has another version from the previous build (hostInModel). Also do so if an earlier stage
+	// has rebuilt the host, because ChangedHosts then has that host with its gaps still open.
 	hostInModel := host
-	if last != nil {
-		hostInModel = last.host
+	if cached != nil {
+		hostInModel = cached.host
 	}
 	_, rebuilt := st.ChangedHosts[key]
-	if rebuilt || next.host != hostInModel {
-		st.ChangedHosts[key] = next.host
+	if rebuilt || result.host != hostInModel {
+		st.ChangedHosts[key] = result.host
 	}
-	st.gapCheckResults[key] = next
-	st.AllProblems.Set("gaps", key.Text(), st.gapProblems(host.Name, next.gaps))
+	st.gapCheckResults[key] = result
+	st.AllProblems.Set("gaps", key.Text(), st.gapProblems(host.Name, result.gaps))
 }
 
 // hiddenRules lists all rules whose requests a host may be getting. served has the host's own rules.
@@ -221,7 +219,7 @@ func (st *Stage) hiddenIngressPaths(host *model.Host) (all []protection.Hidden) 
 	unserved := cmp.Or(st.ingressHost(host.Key()).UnservedProtectedPaths, &model.Host{})
 	rules := protection.RulesOf(host.Key(), unserved.Routes)
 	for i := range rules {
-		if hasInvalidRegex := rules[i].Match.Vague; hasInvalidRegex {
+		if hasInvalidRegex := rules[i].Match.Vague; hasInvalidRegex { // Vague marks the placeholder for a rule whose match is invalid.
 			all = append(all, protection.InvalidRegex(rules[i].Route))
 			continue
 		}
@@ -232,8 +230,8 @@ func (st *Stage) hiddenIngressPaths(host *model.Host) (all []protection.Hidden) 
 
 // hiddenByWithdrawnRules lists the rules that would get the requests of the host's withdrawn rules, if it has any.
 //
-// For example, an invalid edit removes the public rule /reports, so that the protected rule "/" should take over. The withdrawn rule
-// /reports is still served, and so hides "/".
+// For example, an edit removes the public rule /reports, so that the protected rule "/" should take over. But the edit is invalid, so the
+// last good version stays in use. Its rule /reports is then called "withdrawn". It is still served, and so hides "/".
 func (st *Stage) hiddenByWithdrawnRules(host *model.Host, served []protection.Rule) []protection.Hidden {
 	isWithdrawn := func(r protection.Rule) bool { return r.Withdrawn }
 	if !slices.ContainsFunc(served, isWithdrawn) {
@@ -241,9 +239,8 @@ func (st *Stage) hiddenByWithdrawnRules(host *model.Host, served []protection.Ru
 	}
 	rules := slices.DeleteFunc(slices.Clone(served), isWithdrawn)
 	for _, wider := range st.widerHosts(host.Key()) {
-		// On a Gateway listener, a request falls through all wider hosts, so add the rules of all of them. With Ingresses, a request never leaves
-		// a host that exists. A wider host would then take over only if the edit had removed every rule, so add only the first one, and only
-		// then.
+		// On a Gateway listener, a request falls through all wider hosts, so add the rules of all of them. Among Ingresses, a wider host takes
+		// over only if the narrower one has no rule left. So stop as soon as there are any rules.
 		if host.Listener == "" && len(rules) > 0 {
 			break
 		}
@@ -286,7 +283,7 @@ func (st *Stage) hiddenByConflict(host, loser *model.Host, conflict core.HostCon
 		hidden.Why = protection.ByRightfulWinner // The winner admits only clients with a certificate, so the gap is only reported.
 	}
 	// If the loser's listener requires a client certificate, that counts as a check of each of its rules. Checks is a fingerprint of a rule's
-	// access control, so appending any text makes it differ from that of a rule without this check.
+	// access control, and the appended text makes it differ from that of a rule without this check.
 	if loserVerifiesClients {
 		for i := range hidden.Rules {
 			hidden.Rules[i].Route = new(*hidden.Rules[i].Route) // Copy the route, because the model shares it.
@@ -376,8 +373,8 @@ func (st *Stage) gapProblems(name model.HostName, gaps []protection.Gap) []probl
 		reason, message := describeGap(name, gap)
 		for _, v := range objects {
 			gapProblem := v.Problem(v.Object.RulesField(), reason, message)
-			// The admission webhook rejects objects with errors. It must accept the objects if the gap is only reported, or if the gap arises only
-			// from the way in which Traefik matched prefixes (ByWholeSegments). So make those problems warnings.
+			// The admission webhook rejects an object that has an error, but accepts one with warnings. Use a warning if the gap is only reported,
+			// or if it arises only because Traefik matched prefixes differently (ByWholeSegments).
 			if !gap.Closed || gap.Why == protection.ByWholeSegments {
 				gapProblem = gapProblem.AsWarning()
 			}

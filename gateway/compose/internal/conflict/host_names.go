@@ -25,12 +25,9 @@ import (
 // This file decides who serves a hostname that several objects ask for on the same port. The objects are Ingresses and Gateway API routes,
 // such as HTTPRoutes and TLSRoutes. The routes have a virtual host ("host") on each listener, whose key is name.On(listener). The key of an
 // Ingress's host has no listener.
-//
-// A core.Entry holds the versions of one object. Parsed is its newest version as it was read, and Newest is that version with its policies
-// attached. Served is the version in effect, which is the last good version if the newest one is invalid.
 
-// maxWarnedRules limits how many routes get a warning when an Ingress wins their hostname. Only the routes of the host's first
-// maxWarnedRules rules are warned, and the oldest route.
+// maxWarnedRules limits the warnings when an Ingress wins a hostname. The oldest route is always warned. Other routes are warned only if
+// they have one of the host's first 16 rules.
 const maxWarnedRules = 16
 
 // hostNameAssignment tracks which object gets each hostname on the ports that Gateways share with Ingresses or with each other.
@@ -42,7 +39,7 @@ type hostNameAssignment struct {
 	// These are the inputs of the last assignment.
 	gateways       *model.Gateways
 	listenerOwners map[model.ListenerID]listenerOwner
-	tlsRoutes      map[l4.RouteSlot]*core.Entry // by listener and server name
+	tlsRoutes      map[l4.RouteSlot]*core.Entry // by listener and server name; an Entry holds the versions of one object
 	// stale is set if these inputs or the reservations have changed since result was computed.
 	stale bool
 
@@ -80,7 +77,8 @@ func (st *Stage) UpdateListeners() {
 	// A slot is one address and port, with the listeners on it.
 	for _, s := range st.placement.Gateways.Slots.ServedByProxy() {
 		for _, l := range s.Listeners {
-			// Look up the Gateway or ListenerSet that declares the listener, and fall back to the listener's Gateway.
+			// Look up the Gateway or ListenerSet that declares the listener, and fall back to the listener's Gateway. Parsed is the object's newest
+			// version, as it was read.
 			ownerKey := claim.Key{Kind: l.Owner.Kind, Key: snapshot.Key{Namespace: l.Owner.Namespace, Name: l.Owner.Name}}
 			owner := cmp.Or(st.Inputs.Entries[ownerKey], l.Gateway)
 			owners[l.ID] = listenerOwner{Object: l.Owner, field: l.Field, created: owner.Parsed.Meta.Created, gateway: l.Gateway.Parsed.Meta.Key}
@@ -121,7 +119,8 @@ func (st *Stage) UpdateTLSRoutes(routes map[l4.RouteSlot]*core.Entry) {
 // it also revisits the other hostnames that this may affect.
 func (st *Stage) AssignHostNames(changedHosts []model.HostKey) {
 	assignment := &st.assignment
-	// Usually there is nothing to do: no port is contested, and no Ingress is an ACME solver, which responds to an HTTP-01 challenge.
+	// Usually there is nothing to do, because no port is contested and there is no ACME solver. A solver is an Ingress that responds to an
+	// HTTP-01 challenge. solverHosts has the solvers of the previous build, which may need to be removed.
 	hasSolvers := len(st.ingresses.SolverNames) > 0 || len(st.solverHosts) > 0
 	if len(assignment.contestedPorts) == 0 && !hasSolvers && !assignment.stale {
 		return
@@ -208,8 +207,8 @@ func (c *nameContest) assignOnPort(port *model.Port) {
 			return
 		}
 	}
-	// With no Ingress to compete, the listener gets the hostname. It needs a reservation only if the proxy would choose something else by
-	// default: a more specific listener (mustReserve), or a catch-all Ingress.
+	// If no Ingress competes, the listener gets the hostname, and usually the proxy chooses it by default. The listener needs a reservation
+	// only if the proxy would choose a more specific listener (mustReserve), or a catch-all Ingress.
 	if ingress == nil && !mustReserve && !c.catchAllIngressHidesTLSRoute(port, listener) {
 		return
 	}
@@ -281,6 +280,7 @@ func (c *nameContest) recordRouteWin(port *model.Port, listener model.ListenerID
 // For example, an old Ingress wins shop.example.com against an HTTPRoute. An edit moves the Ingress to another hostname, but is invalid.
 // The last good version stays in use, and keeps the hostname that should now go to the HTTPRoute.
 func (c *nameContest) winsByLastGoodVersion(oldest *versions.Version, conflict core.HostConflict) bool {
+	// Newest is the object's newest version, with its policies attached.
 	editRemovesHost := oldest.Host(conflict.Winner) != nil && c.Inputs.Entries[oldest.Key()].Newest.Host(conflict.Winner) == nil
 	if !editRemovesHost {
 		return false
@@ -368,8 +368,8 @@ func (c *nameContest) chooseListener(port *model.Port) (winner model.ListenerID,
 			continue
 		}
 		currentOwner := owners[winner]
-		// Do not take the hostname away from the more specific listener if that listener does the route no harm. That is the case if the route's
-		// own namespace has added the listener, or if the same route is also the oldest one there.
+		// The more specific listener keeps the hostname if it does the route no harm. That is so if the route's own namespace has added that
+		// listener, or if the route is attached to both listeners, and is the oldest route on both.
 		if route.Meta.Namespace == currentOwner.Namespace || route == c.oldestRoute(winner) {
 			continue
 		}
@@ -402,7 +402,7 @@ func (c *nameContest) ingressOn(port *model.Port) (*versions.Version, model.Host
 		return nil, ""
 	}
 	if oldestFirst := c.Inputs.IngressesByHost[key]; len(oldestFirst) > 0 {
-		return oldestFirst[0].Served, name
+		return oldestFirst[0].Served, name // Served is the version in effect: the newest one or, if that is invalid, the last good one.
 	}
 	// No Ingress has a rule for the host, so it exists only as an alias of another host.
 	return c.Inputs.AliasClaimsByHost[key][0].Entry.Served, name

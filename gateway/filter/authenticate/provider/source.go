@@ -36,8 +36,7 @@ type Source struct {
 	keysField, caField, internalURLField claim.Setting
 }
 
-// Read validates the spec, and reports its problems to b, the current position in the policy. A path such as ".issuer" names a field below
-// that position.
+// Read validates the spec, and reports its problems through b. If b stands for the field jwt of a policy, then ".issuer" names jwt.issuer.
 func Read(b *filter.Block, spec Spec) Source {
 	keysField := ".issuer"
 	hasUnprintable := strings.ContainsFunc(spec.Issuer, func(r rune) bool { return !unicode.IsPrint(r) })
@@ -93,7 +92,7 @@ func (s Source) Resolve(env *filter.Env) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return p.share(env), nil
+	return p.share(env), nil // share queues p for the push, and names it by a hash of its content.
 }
 
 // Endpoints returns the endpoints from the provider's discovery document. They are empty until the first fetch has succeeded.
@@ -134,8 +133,8 @@ func (s Source) fillFromFetch(env *filter.Env, p *Provider) error {
 
 // resolveServers records the servers that the daemon may contact for its next fetch.
 func (s Source) resolveServers(r resolver, fetched snapshot.Provider) {
-	// The first request is for the keys, or else for the discovery document. As long as keys from an earlier fetch are available, problems
-	// with its server are only warnings.
+	// The first request is for the keys, or else for the discovery document. addInitialServer records the server of that request. As long as
+	// keys from an earlier fetch are available, problems with that server are only warnings.
 	initialURL, _ := ParseURL(cmp.Or(s.spec.KeysURL, s.spec.Issuer)) // Read has checked it
 	serverProblems := s.addInitialServer(r, initialURL, fetched)
 	for _, serverProblem := range serverProblems {
