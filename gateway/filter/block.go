@@ -33,21 +33,21 @@ func ReadsBlock[Spec any](name string, read func(*Block, *Spec)) BlockReader {
 	}}
 }
 
-// Origin identifies the policy that a filter, or an entry of a filter, comes from. It is embedded in the values that are pushed
-// to the proxy. A "check" is a filter that decides whether a request is allowed.
+// Origin identifies the policy that a filter, or an entry of a filter, comes from. It is embedded in the values that are pushed to the
+// proxy.
 //
 // The pushed types use two struct tags besides json:
 //   - show:"plain" marks a string that holds no secret, and may therefore be displayed.
-//   - stored:"no" marks a field that can differ between the routes of a policy, so that it must be pushed with each route.
+//   - stored:"no" marks a field that is pushed with each route, even if the rest of the value is pushed only once (see Stored).
 type Origin struct {
 	// Policy is "namespace/name".
 	Policy string `json:"policy" show:"plain" stored:"no"`
-	// Except lists the requests that are exempt from a check. In Lua, a filter tests this with r:exempt.
+	// Except lists the requests that are exempt from the policy's checks. In Lua, a filter tests this with request:exempt.
 	Except []Exception `json:"except,omitzero"`
 	// Owner is set for checks only. It decides when the check runs.
 	Owner Owner `json:"owner,omitzero" stored:"no"`
-	// Stored avoids pushing a large entry many times. For example, if 500 routes use a policy with a long list of rules, the list is
-	// pushed once under a name, and Stored is that name. Each route then has only the name and the fields with stored:"no".
+	// Stored avoids pushing a large entry many times. For example, if 500 routes use a policy with a long list of rules, the list is pushed
+	// once under a name, and Stored is that name. Each route then has only the name and the fields with the tag stored:"no", such as Policy.
 	// Stored is "" for a small entry.
 	Stored string `json:"-"`
 }

@@ -46,14 +46,14 @@ func SpecFields(t reflect.Type) (fields []SpecField) {
 	return fields
 }
 
-// Decode strictly decodes input, a result of ParseJSON, into the value that target points to. It reports every unknown field,
-// wrong type and null as a problem of the policy, and returns whether the block is still valid.
+// Decode strictly decodes input, a result of ParseJSON, into the value that target points to. It reports every unknown field, wrong type
+// and null as a problem of the policy. The result is false if this call or an earlier one has found a problem in the block.
 //
-// It applies the struct tags that SpecField describes. A default is written as JSON, unless the field is a string.
-// A json.RawMessage, an interface, or a type with an UnmarshalJSON method accepts any value.
+// It applies the struct tags that SpecField describes. A default is written as JSON, unless the field is a string. A json.RawMessage, an
+// interface, or a type with an UnmarshalJSON method accepts any value.
 //
-// A Block is a position in an EdgePolicy, such as spec.cache. b.At(".ttl") moves to spec.cache.ttl, and b.Refuse reports a mistake at
-// or below the position: its first argument is a relative field such as ".ttl", or "" for the position itself.
+// b is a position in an EdgePolicy, such as spec.cache. The argument field is relative to it: ".ttl" means spec.cache.ttl, and "" means
+// spec.cache itself. b.At moves to such a field, and b.Refuse reports a mistake in it.
 func (b *Block) Decode(field string, input, target any) bool {
 	b.At("%s", field).decode(input, reflect.ValueOf(target).Elem())
 	return !b.Invalid
@@ -95,8 +95,8 @@ func (b *Block) decode(input any, target reflect.Value) {
 	}
 }
 
-// noteRejectedInput records whether rejected input could contain an access check. For example, a login that is indented too far ends up
-// as a mapping inside another field. Ignoring it would leave the routes public. A scalar cannot contain an access check.
+// noteRejectedInput sets MayHideAccessCheck if rejected input is a list or a mapping. For example, a login that is indented too far ends up
+// as a mapping inside another field, and ignoring it would leave the routes public. A scalar cannot contain an access check.
 func (b *Block) noteRejectedInput(input any) {
 	switch input.(type) {
 	case []any, map[string]any:

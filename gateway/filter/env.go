@@ -67,8 +67,8 @@ type World interface {
 	// UpstreamOfFirstPort returns the upstream of a Service's first TCP port, for fetching error pages. If there is no such port, it reports a
 	// warning and returns "".
 	//
-	// protected is true if a request that the gateway has denied must not reach the Service, not even for an error page. That is the case if
-	// the Service is the backend of this path, or of any path with access control. For an ExternalName Service, its target counts too.
+	// protected is true if the Service is the backend of this path, or of any path with access control. A request that the gateway has denied
+	// must not reach such a Service, not even for an error page. An ExternalName Service is also protected if its target is.
 	UpstreamOfFirstPort(snapshot.Key, claim.Setting) (id model.UpstreamID, protected bool)
 	// ResolveRemoteURL finds the upstream behind a URL, such as auth-url. If this gateway itself serves the URL, the result tells the proxy to
 	// call that route internally. The problems are not reported yet, so that the caller can add to their messages.

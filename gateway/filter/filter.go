@@ -75,9 +75,9 @@ type Access uint8
 const (
 	// Restricts marks an access check. If one of its annotations is invalid and has no fallback to its default, the paths fail closed.
 	Restricts Access = iota
-	// MayRestrict marks a filter that is an access check only with certain values, such as an nginx snippet that contains "deny".
-	// The filter must then add those values to Claim.AccessFingerprint, which is part of the parsed object. headgate compares the fingerprints
-	// of two versions of the object to notice when an edit changes who has access.
+	// MayRestrict marks a filter that is an access check only with certain values, such as an nginx snippet that contains "deny". When the
+	// filter parses such a value, it must add it to Claim.AccessFingerprint. By comparing the fingerprints of two versions of an object,
+	// headgate notices when an edit changes who has access.
 	MayRestrict
 	// NeverRestricts marks a filter that is not an access check.
 	NeverRestricts
@@ -95,9 +95,9 @@ type Kind struct {
 	// Module is the Lua module that runs the filter, relative to lua/headgate/filter. It is "" for a filter that only changes the
 	// route's nginx settings, such as compression.
 	Module string
-	// SkippableInAuthCalls matters if an authentication server is itself behind this gateway. The proxy then sends its authentication requests
-	// directly to the backend of the server's route, and runs none of that route's filters. It does so only if each of those filters is safe
-	// to skip. This flag says that the filter always is.
+	// SkippableInAuthCalls says that the proxy's own requests to an authentication server may skip this filter, as they skip a rate limit.
+	// That matters if the server is itself behind this gateway. If all filters of the server's route may be skipped, the proxy sends its
+	// requests directly to that route's backend.
 	SkippableInAuthCalls bool
 	// FieldsIrrelevantToAccess lists the JSON fields of an access check that do not affect who is admitted.
 	FieldsIrrelevantToAccess []string

@@ -10,9 +10,8 @@ import (
 	"sync"
 )
 
-// Encode returns the JSON that is pushed to the proxy for a Filter (a request-processing step of a route, such as a redirect),
-// for a value that several routes share, or for a part of either.
-// It supports the struct tag "json" with the options omitzero and string. It differs from encoding/json in three ways:
+// Encode returns the JSON in which a value, such as a Filter, is pushed to the proxy. It supports the struct tag "json" with the options
+// omitzero and string. It differs from encoding/json in three ways:
 //   - Fields without the tag are omitted.
 //   - A nil slice becomes [], because a decoded null is truthy in Lua.
 //   - Invalid UTF-8 is passed through, because the proxy compares paths byte by byte.
@@ -51,8 +50,9 @@ func appendValue(buf []byte, v reflect.Value) []byte {
 
 func appendStruct(buf []byte, v reflect.Value) []byte {
 	buf = append(buf, '{')
-	// A large struct is pushed to the proxy separately, under a name (see StoreIfLarge). Here it becomes a reference such as
-	// {"stored":"NAME"}. The reference also has the fields with the tag stored:"no", because they can differ between routes.
+	// A large entry of a policy's check is pushed to the proxy only once, under a name (see StoreIfLarge). In each route, it becomes a
+	// reference such as {"stored":"NAME","policy":"shop/login"}. Besides the name, a reference has the fields that can differ between routes.
+	// Those have the tag stored:"no".
 	stored := storedName(v) // "" for a struct that is written in full
 	if stored != "" {
 		buf = append(buf, `"stored":`...)

@@ -34,14 +34,14 @@ type RouteContext interface {
 // RuleReader reads one type of filter of Gateway API.
 type RuleReader struct {
 	Type gatewayv1.HTTPRouteFilterType
-	// Read parses the filter's settings, and then clears their field in the HTTPRouteFilter. If any other field is still set afterwards, the
-	// caller knows that the user has also written settings for another filter type.
+	// Read parses the filter's settings, and then clears their field in the HTTPRouteFilter. For example, it clears f.CORS for the type CORS.
+	// If a field such as f.URLRewrite is still set afterwards, the caller knows that the user has mixed the settings of two types.
 	Read func(*Rule, *gatewayv1.HTTPRouteFilter)
 }
 
-// Reads returns the RuleReader for a filter type. It relies on HTTPRouteFilter having a field of type *T with the same name
-// as the filter type, and finds that field by reflection.
-// For example, Reads("RequestRedirect", read) calls read with f.RequestRedirect.
+// Reads returns the RuleReader for a filter type. For example, Reads("RequestRedirect", read) returns one that calls read with
+// f.RequestRedirect. It finds that field of HTTPRouteFilter by reflection, so the field must be named like the filter type, and have the
+// type *T.
 func Reads[T any](name gatewayv1.HTTPRouteFilterType, read func(*Rule, *T)) RuleReader {
 	field, _ := reflect.TypeFor[gatewayv1.HTTPRouteFilter]().FieldByName(string(name))
 	jsonName, _, _ := strings.Cut(field.Tag.Get("json"), ",")

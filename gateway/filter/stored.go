@@ -2,12 +2,12 @@ package filter
 
 import "reflect"
 
-// A policy's check (a filter that allows or denies requests) is a struct with a field List, whose entries embed Origin.
-// Origin identifies the entry's policy. The types of these structs differ, so this file handles them by reflection.
+// This file keeps a large access check from being pushed to the proxy many times. For example, 500 routes use a policy with a long list of
+// allow rules. Usually, each route is pushed with its own copy of the check. A large check is pushed only once, and the routes get
+// references to it, which lua/headgate/route/stored_checks.lua resolves. The filters do not notice this, in Go or in Lua.
 //
-// Usually, each route that uses the policy is pushed to the proxy with its own copy of those entries. A large check is pushed only
-// once, and the routes get references to it, which lua/headgate/route/stored_checks.lua resolves.
-// This is transparent to the filters, both in Go and in Lua.
+// Each kind of check has its own struct type, so this file works by reflection. All these structs have a slice named List, and each entry
+// of it embeds Origin, which identifies the entry's policy.
 
 // maxCopiedBytes is the size up to which a check is copied into each route. Release 0.3 does not know references, and makes a route that
 // has one fail closed. Ordinary checks are smaller than this limit, and so keep working during a downgrade.
@@ -76,7 +76,7 @@ func entriesOf(f reflect.Value) reflect.Value {
 	return list
 }
 
-// IsPolicyCheck reports whether a filter has the shape that the functions of this file need.
+// IsPolicyCheck reports whether a filter is a policy's check: a struct with a field List, whose entries embed Origin.
 func IsPolicyCheck(f Filter) bool { return entriesOf(reflect.ValueOf(f)).IsValid() }
 
 // withOrigins returns a copy of a check in which the Origin of each entry is edited. Any other filter is returned as it is.
@@ -96,10 +96,9 @@ func withOrigins(f Filter, edit func(*Origin)) Filter {
 	return edited.Interface().(Filter)
 }
 
-// storedName returns Origin.Stored of an entry in a list, and "" for any other struct. An element of a slice is addressable, which the
-// pointer method editOrigin requires.
+// storedName returns Origin.Stored if v is an entry of a check's List, and "" for any other struct.
 func storedName(v reflect.Value) string {
-	if v.CanAddr() && v.CanInterface() {
+	if v.CanAddr() && v.CanInterface() { // editOrigin needs a pointer. An entry always has an address, because it is in a slice.
 		if entry, ok := v.Addr().Interface().(policyEntry); ok {
 			return entry.editOrigin().Stored
 		}

@@ -89,9 +89,8 @@ func (r *Reader) classify(kind, name, value string) (Finding, bool) {
 	}
 	for i := range r.products {
 		product := &r.products[i]
-		// On Ingresses, headgate enforces the annotations of ingress-nginx, possibly under a custom prefix such as example.com. The product's
-		// lists have the standard prefix, so example.com/auth-url must be looked up as nginx.ingress.kubernetes.io/auth-url. An annotation under
-		// any other prefix than the configured one is not enforced.
+		// On Ingresses, headgate enforces the annotations of ingress-nginx, but only under the configured prefix. That may be a custom one, such
+		// as example.com. The product's lists have the standard prefix, so look up example.com/auth-url as nginx.ingress.kubernetes.io/auth-url.
 		canonicalName := name
 		shortName, hasOwnPrefix := strings.CutPrefix(name, r.prefix)
 		isEnforcedOnIngresses := hasOwnPrefix && product.Name == snapshot.IngressNginx
@@ -108,7 +107,7 @@ func (r *Reader) classify(kind, name, value string) (Finding, bool) {
 		if enforced || allowsEveryone(name, value) {
 			return Finding{}, false
 		}
-		if limitsExposure && selectsPublicEndpoint(value) { // The annotation could make the backend private, but this value does not.
+		if limitsExposure && selectsPublicAddress(value) { // The annotation could make the backend private, but this value does not.
 			return Finding{}, false
 		}
 		// By default, the Effect of a finding is FailsClosed. The two milder effects below only cause a warning.
@@ -128,8 +127,7 @@ func (r *Reader) classify(kind, name, value string) (Finding, bool) {
 // same allow-list for HAProxy and nginx.
 func (r *Reader) hasEnforcedEquivalent(name string, objectAnnotations map[string]string) bool {
 	_, shortName, _ := strings.Cut(name, "/")
-	// Products have different names for an IP allow-list. Translate the name to one of the two that headgate accepts, whichever the Ingress
-	// has.
+	// Each product has its own name for an IP allow-list. headgate accepts two names for it, so compare with the one that the Ingress has.
 	if isAllowlist(shortName) {
 		shortName = "allowlist-source-range"
 		if objectAnnotations[r.prefix+shortName] == "" {
@@ -168,9 +166,9 @@ func allowsEveryone(name, value string) bool {
 	return isSwitch && strings.EqualFold(value, "false")
 }
 
-// selectsPublicEndpoint reports whether a value selects a public load balancer, or a Traefik entry point that is
-// usually public, such as "web".
-func selectsPublicEndpoint(value string) bool {
+// selectsPublicAddress reports whether an annotation's value selects a public load balancer, or a Traefik entry point that is usually
+// public, such as "web".
+func selectsPublicAddress(value string) bool {
 	// "false" is the value of a switch that would otherwise make the load balancer internal.
 	public := strings.Fields("false external internet-facing loadbalancer web websecure http https")
 	return slices.ContainsFunc(strings.Split(strings.ToLower(value), ","), func(word string) bool {

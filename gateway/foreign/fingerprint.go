@@ -147,9 +147,9 @@ func (o *Objects) currentHashes(object claim.Key) []string {
 		return hashesOf(o.rulesOfIngressRoute(object))
 	}
 	var hashes []string
-	// Walk the chain breadth-first. Stop one member after maxChainMembers, so that whyNotConfirmed can tell from the number of hashes that the
-	// chain is too long.
-	queue := []claim.Key{object} // index 0 is the object itself, and its members start at index 1
+	// Walk the chain breadth-first. Index 0 is the object itself, and its members start at index 1. The walk includes one member more than
+	// maxChainMembers allows, so that whyNotConfirmed can see that the chain is too long.
+	queue := []claim.Key{object}
 	for i := 0; i < len(queue) && i <= maxChainMembers+1; i++ {
 		for _, p := range o.byKey[queue[i]] {
 			hashes = appendUnique(hashes, shortHash(queue[i].String(), p.Digest)) // Digest is a hash of the object's access rules

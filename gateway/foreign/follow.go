@@ -46,8 +46,8 @@ type Edits struct {
 	outdatedCopies map[claim.Key]claim.PolicyRef
 	// unenforcedRules lists, by namespace, the access rules of the old gateway that no copy enforces.
 	unenforcedRules map[string][]unenforcedRule
-	// originalByCopy maps each copy to the object from which its routing rules were converted. That is the first of its originals; the others
-	// are policies and filters.
+	// originalByCopy maps each copy to the Ingress or route from which it was converted. The copy's annotation lists that object first,
+	// followed by its policies and filters.
 	originalByCopy map[claim.Key]claim.Key
 }
 
@@ -67,12 +67,14 @@ func (e Edits) HasSameEffect(other Edits) bool {
 	return len(e.unenforcedRules) == 0 || maps.Equal(e.originalByCopy, other.originalByCopy)
 }
 
-// FailClosedRefs returns nil if no edit affects the object. Otherwise it returns a policy reference for the caller to attach. That
-// reference names no policy, and only carries a reason in UnappliedEdit. Like a reference to a missing policy, it makes the object fail
-// closed.
+// FailClosedRefs returns the policy references that make an object fail closed, or nil if no edit affects the object. The caller attaches
+// them to the object. Such a reference names no policy, so it acts like a reference to a missing one. Its field UnappliedEdit has the
+// reason.
 //
-// A copy is affected if its own original has changed. A copy or an adopted Ingress (one of a class that headgate has taken over) is also
-// affected if the old gateway has a new, unenforced rule for one of its hosts in the same namespace.
+// An object is affected in two cases:
+//   - It is a copy, and its own original has changed.
+//   - The old gateway has a new, unenforced rule for one of its hosts, in the same namespace. This applies to copies, and to the
+//     Ingresses of a class that headgate has taken over (adopted).
 func (e Edits) FailClosedRefs(object *claim.Claim) []claim.PolicyRef {
 	if ref, found := e.outdatedCopies[object.Key()]; found {
 		return []claim.PolicyRef{ref}
@@ -164,6 +166,7 @@ func DetectEdits(s *snapshot.Snapshot, objects *Objects, entries []edgepolicy.De
 	for _, key := range slices.SortedFunc(maps.Keys(objects.byKey), byName) {
 		d.checkTraefikObject(key, objects.byKey[key][0]) // Traefik 2 may list an object in two API groups; the first is enough.
 	}
+	// Warn if the kind IngressRoute as a whole cannot be listed, for example because RBAC forbids it.
 	if why := d.whyUnreadable(claim.Key{Kind: snapshot.KindIngressRoute}); why != "" {
 		const noField = ""
 		subject := problem.Object{Kind: snapshot.KindIngressRoute, Origin: "cluster"}
@@ -237,7 +240,7 @@ func (d *editDetector) checkOriginal(original claim.Replaced) claim.PolicyRef {
 	}
 	changed := failClosed("the access rules of its original %s have changed; %s", key, convertAgain)
 	if !definesRouting(key.Kind) { // a policy or filter, such as the Middleware of a Traefik entry point
-		if mismatch := d.whyNotConfirmed(original); mismatch != "" {
+		if mismatch := d.whyNotConfirmed(original); mismatch != "" { // compares the recorded hashes with the current ones
 			return changed
 		}
 		return claim.PolicyRef{}
@@ -245,7 +248,7 @@ func (d *editDetector) checkOriginal(original claim.Replaced) claim.PolicyRef {
 	rules := d.cachedRules(key)
 	if len(rules) == 0 {
 		deleted := failClosed("its original %s no longer exists; delete this copy, too", key)
-		deleted.Referrer = key // in such a reference, Referrer names the deleted object
+		deleted.Referrer = key // Together with UnappliedEdit, this field names the object that was deleted.
 		return deleted
 	}
 	// Every converted rule must still exist. Added rules are left to recordUncovered.

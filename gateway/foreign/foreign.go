@@ -121,9 +121,9 @@ func (f *Finding) Why() string {
 // or Gateway.
 func (f *Finding) Problem(affected *claim.Claim, field string) problem.Problem {
 	subject := f.Description
-	whereToAnnotate := "" // appended to the advice to set the annotation that accepts the risk, in the last message below
-	// The finding may be on another object, such as the Gateway or the Service of the affected route. The user must then put the annotation
-	// that accepts the risk on that object.
+	// The finding may be on another object, such as the Gateway or the Service of the affected route. The annotation that accepts the risk
+	// must then go on that object too, so the advice to set it ends with " there".
+	whereToAnnotate := ""
 	if f.Target != affected.Key() {
 		subject = subject + " on " + f.Target.String()
 		whereToAnnotate = " there"
@@ -150,9 +150,8 @@ func (f *Finding) Problem(affected *claim.Claim, field string) problem.Problem {
 	if f.Advice != "" {
 		return affected.Problem(field, problem.ForeignAccessControl, fmt.Sprintf("%s is not enforced, so %s; %s", subject, consequence, f.Advice))
 	}
-	// The message says that there are two ways to get the route served again, and that both make it public: removing the setting, or adding
-	// the annotation that accepts the risk. The safe alternative is named before that annotation, because `headgate status` truncates long
-	// lines.
+	// The message warns that both removing the setting and accepting the risk make the route public. It names the safe alternative before the
+	// annotation that accepts the risk, because `headgate status` truncates long lines.
 	return affected.Problem(field, problem.ForeignAccessControl, fmt.Sprintf(
 		`%s is not enforced, so %s; removing it lets everybody in, unless you first %s; so does %s: "true"%s`,
 		subject, consequence, alternative, snapshot.IgnoreForeignAnnotation, whereToAnnotate))

@@ -55,9 +55,9 @@ type TargetAliases struct {
 // Replace applies the mappings to the findings of one object. unresolved has the findings without a mapping, each with advice on how to add
 // one.
 //
-// refs has the EdgePolicies that the caller must attach to the object, in place of the replaced findings. An entry with "targets" or
-// namespaces contributes none, because its policy is attached to those objects anyway. refs comes from the entries that apply wherever the
-// replaced item is referenced, like the example at Mappings.
+// refs has the EdgePolicies that the caller must attach to the object. For example, an entry replaces the Middleware auth with the
+// EdgePolicy shop/login, and the object uses that Middleware. refs then has shop/login. If the entry selects the object by "targets" or by
+// its namespace, refs does not have the policy, because it is attached anyway.
 func (m Mapper) Replace(findings []Finding, aliases TargetAliases) (unresolved []Finding, refs []claim.PolicyRef) {
 	if !m.ServesForeignObjects { // headgate.yaml then replaces nothing, and the messages must not suggest a mapping.
 		return findings, nil
@@ -99,9 +99,9 @@ func (m Mapper) RequiredMappings(f *Finding) []claim.Replaced {
 	return list
 }
 
-// replacementsOf reports whether an entry replaces needed, which is a foreign object or annotation. It also returns the policies that the
-// caller must attach for it. There are none if one of the entries already attaches its policy to the finding's object, through its targets
-// or namespaces.
+// replacementsOf reports whether an entry replaces needed, which is a foreign object or annotation. refs has the policies that the caller
+// must attach for it. refs is empty if such an entry selects the finding's object by target or namespace, and so attaches its policy
+// itself.
 func (m Mapper) replacementsOf(needed claim.Replaced, f *Finding, aliases TargetAliases) (refs []claim.PolicyRef, mapped bool) {
 	// An object matches by name. An annotation must also have the hash that the administrator has confirmed for its value, unless the entry
 	// has the special fingerprint Unchecked.
@@ -119,8 +119,8 @@ func (m Mapper) replacementsOf(needed claim.Replaced, f *Finding, aliases Target
 		if entryCoversFinding(entry, f, aliases) {
 			return nil, true
 		}
-		// The entry does not select the finding's object. But an entry with AppliesWhereReferenced follows the references instead: it applies to
-		// each object that uses the replaced item, such as each Ingress with a certain Middleware.
+		// An entry with AppliesWhereReferenced has no targets or namespaces. It applies to each object that uses the replaced item, such as each
+		// Ingress with a certain Middleware.
 		if entry.AppliesWhereReferenced && !f.needsTarget() {
 			refs = append(refs, entry.Ref())
 		}

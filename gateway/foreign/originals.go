@@ -22,9 +22,9 @@ import (
 // accessRule is one request matcher of an original, such as a host and a path, together with the access control that applies to it.
 type accessRule struct {
 	hash string
-	// hashWithoutClass is a second valid hash, which only an Ingress of the default class has. Suppose that the user has converted a manifest
-	// file without ingressClassName, so that the copy records a hash without a class. In the cluster, the API server has added the default
-	// class to that Ingress. The field hash then differs from the recorded one, although the access rules are the same.
+	// hashWithoutClass is the hash that the rule would have without an ingress class. It is set only for an Ingress of the default class. The
+	// user may have converted a manifest without ingressClassName, to which the API server has added the default class. The copy then records
+	// this hash instead of the one above, although the access rules are the same.
 	hashWithoutClass string
 	// hosts is empty if the rule may match any host.
 	hosts []string
@@ -69,8 +69,7 @@ func (c *accessChecks) ruleFor(match ...string) accessRule {
 const maxFiltersOfRule = 256
 
 // addFilters adds the given filters, such as Traefik Middlewares or Kong plugins, to checks if they restrict access. A filter that cannot
-// be found is assumed to restrict access. A "chain" is a Middleware that only lists other Middlewares, its members, and those are added in
-// its place. The receiver is the index of the old gateway's policies and filters.
+// be found in o, the index of the old gateway's objects, is assumed to restrict access.
 func (o *Objects) addFilters(checks *accessChecks, filters []claim.Key) {
 	queue := slices.Clone(filters) // It grows while the loop runs.
 	for i := 0; i < len(queue); i++ {
@@ -80,7 +79,8 @@ func (o *Objects) addFilters(checks *accessChecks, filters []claim.Key) {
 			checks.addCheck(key.String())
 		}
 		for _, filter := range definitions {
-			// Digest is a hash of the filter's access rules. If a chain has too many members to follow, it counts as a check itself.
+			// A "chain" is a Middleware that only lists other Middlewares, its members, which are added in its place. But a chain with too many
+			// members counts as a check itself. Digest is a hash of its access rules.
 			if len(queue)+len(filter.Members) > maxFiltersOfRule {
 				checks.addCheck(filter.Digest)
 				continue
@@ -94,8 +94,8 @@ func (o *Objects) addFilters(checks *accessChecks, filters []claim.Key) {
 			}
 			hashInput := filter.Namespace + " " + filter.Digest // The namespace matters, because the filter may reference a Secret there.
 			if filter.AdmitsAll {
-				// Restricts and AdmitsAll are both set for a middleware that changes the path prefix or the scheme. That affects what clients can
-				// reach, so it belongs in the hash. But it rejects no client, so it is not a check.
+				// This middleware only changes the path prefix or the scheme. That affects what clients can reach, so it has Restricts set and belongs
+				// in the hash. But it rejects no client, so it is not a check.
 				checks.addHashInput(hashInput)
 			} else {
 				checks.addCheck(hashInput)
@@ -199,8 +199,8 @@ func definesRouting(kind string) bool {
 func (o *Originals) Fingerprints(objects []claim.Key) claim.Fingerprints {
 	var list []claim.Replaced
 	for _, key := range objects {
-		// A policy or filter is identified by currentHashes: a hash of the object, and one for each member if it is a chain. An object that
-		// defines routing, such as an Ingress, is identified by the hashes of its access rules instead.
+		// A policy or filter has one hash, plus one for each member if it is a chain. An object that defines routing, such as an Ingress, has one
+		// hash for each of its access rules instead.
 		hashes := o.currentHashes(key)
 		if definesRouting(key.Kind) {
 			hashes = hashesOf(o.rulesOf(key))

@@ -41,9 +41,9 @@ func ReferredKind(annotation string) string {
 	return ""
 }
 
-// referencedObjects returns the objects that an annotation references in its comma-separated value, in the same order. f describes the
-// annotation, and f.Target is the object that has it. For example, "konghq.com/plugins: auth" on an Ingress in the namespace shop
-// references the KongPlugin shop/auth.
+// referencedObjects returns the objects that an annotation references in its comma-separated value, in the same order. For example,
+// "konghq.com/plugins: auth" on an Ingress in the namespace shop references the KongPlugin shop/auth. f has the annotation's name and
+// value, and f.Target is the Ingress.
 func (m Mapper) referencedObjects(f *Finding) []claim.Key {
 	var objects []claim.Key
 	kind := ReferredKind(f.Annotation)
@@ -70,17 +70,17 @@ func parseQualifiedName(defaultNamespace, name, separator string) snapshot.Key {
 	return snapshot.Key{Namespace: defaultNamespace, Name: name}
 }
 
-// resolveKongPlugin returns the plugin that a reference means. As in Kong, that is the KongPlugin in the namespace (local) if it exists,
-// and otherwise the KongClusterPlugin of the same name. If neither exists, it returns local.
+// resolveKongPlugin returns the plugin that a reference means. As in Kong, that is the KongPlugin (namespaced) if it exists, and otherwise
+// the KongClusterPlugin of the same name. If neither exists, it returns the KongPlugin.
 //
 // A plugin also counts as existing if it is "mapped": headgate.yaml lists it as replaced by an EdgePolicy. Users may delete such a plugin
 // after the migration, and the reference must keep its meaning.
-func (m Mapper) resolveKongPlugin(local claim.Key) claim.Key {
-	clusterPlugin := claim.Key{Kind: snapshot.KindKongClusterPlugin, Key: snapshot.Key{Name: local.Name}}
-	if !m.existsOrIsMapped(local) && m.existsOrIsMapped(clusterPlugin) {
+func (m Mapper) resolveKongPlugin(namespaced claim.Key) claim.Key {
+	clusterPlugin := claim.Key{Kind: snapshot.KindKongClusterPlugin, Key: snapshot.Key{Name: namespaced.Name}}
+	if !m.existsOrIsMapped(namespaced) && m.existsOrIsMapped(clusterPlugin) {
 		return clusterPlugin
 	}
-	return local
+	return namespaced
 }
 
 // resolveTraefikReference resolves a name such as "shop-auth@kubernetescrd". Traefik joins namespace and name with a hyphen, so

@@ -11,9 +11,9 @@ import (
 	"headgate/migrate/framework"
 )
 
-// This file converts Kong's consumers and the plugins key-auth, basic-auth, acl and ip-restriction into a rule's EdgePolicy (r.spec).
-// A rule is the Gateway API rule that replaces one Kong route, and an EdgePolicy is headgate's resource for its access control.
-// For example, key-auth becomes a new Secret with the consumers' API keys, and an `authenticate` block that references the Secret.
+// This file converts Kong's consumers and the plugins key-auth, basic-auth, acl and ip-restriction into an EdgePolicy. For example,
+// key-auth becomes a new Secret with the consumers' API keys, and an `authenticate` block that references the Secret. The receiver r is the
+// Gateway API rule that replaces one Kong route, and r.spec is the spec of its EdgePolicy.
 //
 // A framework.Field is one field of an input manifest. Reading its value marks it as converted. Note adds a remark to the migration
 // report, and Differs reports a change in behaviour. FailClosed reports a problem, and makes the affected routes reject all requests.
@@ -28,9 +28,9 @@ type consumer struct {
 	groups  []string
 	signers []signer // JWT credentials
 	// unusableJWTs names the Secrets of the JWT credentials that headgate cannot use.
-	unusableJWTs  []string
-	htpasswdLines []framework.Value // the basic-auth credentials
-	hasAlias      bool              // the user name of a basic-auth credential differs from the consumer's name
+	unusableJWTs     []string
+	htpasswdLines    []framework.Value // the basic-auth credentials
+	loginNameDiffers bool              // the user name of a basic-auth credential differs from the consumer's name
 }
 
 // usernameHeader is the request header in which Kong tells the backend the consumer's name.
@@ -91,7 +91,7 @@ func (c *converter) readCredential(user *consumer, field framework.Field) bool {
 		sum := sha1.Sum([]byte(data["password"]))
 		htpasswdLine := data["username"] + ":{SHA}" + base64.StdEncoding.EncodeToString(sum[:])
 		user.htpasswdLines = append(user.htpasswdLines, framework.Value{Hidden: htpasswdLine}) // Hidden keeps the value out of the report
-		user.hasAlias = user.hasAlias || data["username"] != user.name
+		user.loginNameDiffers = user.loginNameDiffers || data["username"] != user.name
 		return data["username"] != "" && data["password"] != "" && !strings.ContainsAny(data["username"], ":\r\n")
 	case jwt:
 		if s, usable := readSigner(data, framework.Value{Namespace: user.Namespace, Secret: secret}); usable {
@@ -136,7 +136,7 @@ func (r *rule) convertACL(config framework.Field) {
 		hide.Differs("backends do not get X-Consumer-Groups")
 	}
 	if r.authPluginCount() == 0 {
-		r.failClosed(r.reportField, "its acl needs consumers, and only key-auth, basic-auth and jwt are converted")
+		r.failClosed(r.reportField, "its acl needs consumers, and only key-auth, basic-auth and jwt are converted") // reported on the rule
 	}
 }
 
@@ -234,12 +234,12 @@ func (r *rule) convertKeyAuth(config framework.Field) {
 // An `allow` block would have to list the user names, and those come from Secrets, so they must not appear in an EdgePolicy.
 func (r *rule) convertBasicAuth(config framework.Field) {
 	var logins []framework.Value
-	anyAlias := false
+	anyLoginNameDiffers := false
 	secretName := r.class + "-users"
 	for _, user := range r.consumersWith(func(user *consumer) bool { return len(user.htpasswdLines) > 0 }) {
 		if r.aclAllows(user) {
 			logins = append(logins, user.htpasswdLines...)
-			anyAlias = anyAlias || user.hasAlias
+			anyLoginNameDiffers = anyLoginNameDiffers || user.loginNameDiffers
 		}
 	}
 	basic := framework.Map{"realm": cmp.Or(config.Key("realm").Text(), "service")} // "service" is Kong's default
@@ -255,7 +255,8 @@ func (r *rule) convertBasicAuth(config framework.Field) {
 	}
 	basic["secret"] = r.RequestSecret(config, r.Gateway("").Namespace, secretName, map[string][]framework.Value{"auth": logins})
 	r.spec["authenticate"] = []framework.Map{{"basic": basic}}
-	if anyAlias { // The claim sub holds the user name of the login, which is then not always the consumer's name.
+	// The claim sub holds the user name of the login. If the consumer alice logs in as "a.smith", sub cannot serve as the consumer's name.
+	if anyLoginNameDiffers {
 		r.dropUsernameHeader(config)
 	} else {
 		r.spec["forward"] = framework.Map{usernameHeader: "sub"}
@@ -302,7 +303,7 @@ func (r *rule) removeIdentityHeaders() {
 	for _, name := range []string{
 		"X-Consumer-ID", "X-Consumer-Custom-ID", "X-Consumer-Groups", "X-Credential-Identifier", "X-Anonymous-Consumer", "X-Authenticated-Groups",
 	} {
-		isSetByPolicy := name == "X-Credential-Identifier" && r.plugins[jwt] != nil
+		isSetByPolicy := name == "X-Credential-Identifier" && r.plugins[jwt] != nil // convertJWT sets it to the token's issuer
 		if !isSetByPolicy {
 			framework.SetHeader(r.RequestHeaders(), name, "") // an empty value removes the header
 		}

@@ -11,10 +11,11 @@ import (
 	"headgate/migrate/report"
 )
 
-// This file reads the settings of Kong installations from their workloads and Helm values. Field.Differs adds a warning to the
-// migration report. CloseAll makes all routes fail closed, and is used for a global access restriction that cannot be converted.
-// Reading a field normally marks it as converted, but peekText and Peek read it without doing so.
-// An installation has two parts: the ingress controller, which selects the objects to serve, and the Kong proxy.
+// This file reads the settings of Kong installations from their workloads and Helm values. An installation has two parts: the ingress
+// controller, which selects the objects to serve, and the Kong proxy.
+//
+// Reading a framework.Field of the input marks it as converted, except with peekText and Peek. Field.Differs adds a warning to the
+// migration report. CloseAll makes all routes fail closed.
 
 // restrictingDirective matches the settings that inject an nginx directive which may reject clients.
 var restrictingDirective = regexp.MustCompile(
@@ -63,8 +64,8 @@ func (c *converter) readControllerContainer(container framework.Field) {
 
 func (c *converter) readControllerValues(values framework.Field) {
 	controller := values.Key("ingressController")
-	// Kong also has a wrapper chart, "ingress". With that chart, the parameter values holds only the proxy's part of the release's values. The
-	// controller's part is under the key "controller", so look it up from the root of the release.
+	// Kong also has a wrapper chart, "ingress", with the proxy's values under the key "gateway" and the controller's under "controller". For
+	// that chart, the parameter values is only the "gateway" part. So look up the controller's part in the whole Helm release.
 	if wrapped := values.Object().Get("spec.values.controller.ingressController"); wrapped.Exists() {
 		controller = wrapped
 	}
@@ -145,9 +146,9 @@ func isKongProxy(settings map[string]framework.Field) bool {
 	return settings["database"].Exists()
 }
 
-// readSettings converts the settings of kong.conf, and attaches its findings to the input field at. settings maps each lower-case name to
-// the field with its value. That value is empty if the variable gets it from elsewhere, as with valueFrom.
-func (c *converter) readSettings(at framework.Field, settings map[string]framework.Field) {
+// readSettings converts the settings of kong.conf. settings maps each lower-case name, such as "trusted_ips", to the field with its value.
+// That field is empty for a variable that uses valueFrom. Unknown settings are reported on the input field reportAt.
+func (c *converter) readSettings(reportAt framework.Field, settings map[string]framework.Field) {
 	remaining := framework.Settings{}
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
 		if restrictingDirective.MatchString(name) {
@@ -157,7 +158,7 @@ func (c *converter) readSettings(at framework.Field, settings map[string]framewo
 			remaining[name] = framework.Setting{} // ListUnknown needs only the name.
 		}
 	}
-	c.ListUnknown(at, remaining, harmlessSetting) // reports the remaining settings for review
+	c.ListUnknown(reportAt, remaining, harmlessSetting) // reports the remaining settings for review
 	c.convertTrustedIPs(settings)
 }
 
@@ -169,7 +170,7 @@ func (c *converter) convertTrustedIPs(settings map[string]framework.Field) {
 	}
 	networks := splitList(peekText(trusted))
 	header := cmp.Or(peekText(settings["real_ip_header"]), "X-Real-IP")
-	// The trust cannot be converted if its networks are unknown, if it uses the PROXY protocol, or if it covers all addresses.
+	// The setting is not converted if its networks are unknown, if it trusts all addresses, or if it is for the PROXY protocol.
 	trustsEverybody := slices.ContainsFunc(networks, func(n string) bool { return strings.HasSuffix(n, "/0") })
 	if len(networks) == 0 || header == "proxy_protocol" || trustsEverybody {
 		trusted.Differs("headgate sees the address of a proxy in front of it, until trustedProxies of headgate.yaml names its networks")

@@ -168,7 +168,7 @@ func (c *converter) prepareRoute(r *framework.Route) {
 		label = cmp.Or(class, "default") // The routes of an unknown class share the Gateway with the label "default".
 	}
 	for i := range r.On { // the listeners to generate for a converted Ingress
-		// SeparateGateway extends the label if several installations have this class, so that each gets its own Gateway.
+		// SeparateGateway makes the label unique if several installations have this class. For example, "web" becomes "web-ops-internal".
 		r.On[i].Gateway = c.SeparateGateway(r.Source, class, label)
 	}
 	if r.Source.Kind == "HTTPRoute" {

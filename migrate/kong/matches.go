@@ -96,7 +96,8 @@ func regexOfIngressPath(pathField framework.Field) (pattern string, isRegex bool
 		if hasRegexMarker {
 			return strings.TrimRight(afterMarker, "/") + "/", true
 		}
-		// Match either the whole path as a regex, or anything below the literal path: "/a+" gives `/a+$|/a\+/`.
+		// The pattern has two alternatives: the path itself, read as a regex, and anything below the path, read as plain text. For example, "/a+"
+		// gives `/a+$|/a\+/`.
 		prefix := strings.TrimRight(path, "/")
 		return prefix + "$|" + regexp.QuoteMeta(prefix) + "/", hasMetacharacters
 	}
@@ -124,7 +125,7 @@ var doublyEncoded = regexp.MustCompile(`%25([[:xdigit:]]{2})`)
 func failClosedForDroppedRegexes(r *framework.Route, marker string) {
 	for _, entry := range r.Source.Get("spec.rules").Items() {
 		for _, pathField := range entry.Get("http.paths").Items() {
-			isForThisHost := peekText(entry.Key("host")) == strings.Join(r.Hostnames, "") // The route has at most one hostname.
+			isForThisHost := peekText(entry.Key("host")) == strings.Join(r.Hostnames, "") // Join gives the route's only hostname, or "".
 			isRegex := strings.HasPrefix(peekText(pathField.Key("path")), marker)
 			comesFromPath := func(rule *framework.Rule) bool { return rule.From[0].Path() == pathField.Path() }
 			if isForThisHost && isRegex && !slices.ContainsFunc(r.Rules, comesFromPath) {

@@ -9,8 +9,9 @@ import (
 	"headgate/migrate/framework"
 )
 
-// This file decides which Kong plugins apply to a rule, and calls the converter for each. Reading a framework.Field marks it as
-// converted. Note and Differs add a line to the migration report, and FailClosed also makes the affected routes reject all requests.
+// This file decides which Kong plugins apply to a rule, and calls the converter for each. Reading a framework.Field marks it as converted.
+// Note and Differs add a line to the migration report, and FailClosed also makes the affected routes reject all requests.
+
 const (
 	// Types of Kong plugins.
 	keyAuth      = "key-auth"
@@ -70,10 +71,9 @@ func (r *rule) globalPlugins() []*framework.Object {
 	})
 }
 
-// mayRestrict reports whether a plugin is enabled, and may decide who has access. There are three classes of plugins:
-//   - Harmless plugins (isHarmless), such as cors. A route may be served without them.
+// mayRestrict reports whether a plugin is enabled, and may decide who has access. That is assumed for all plugins except these:
+//   - Harmless plugins, such as cors. A route may be served without them.
 //   - Transformers and size limits. A route must not be served without them, but they do not decide who has access.
-//   - All others. Only for these does mayRestrict return true.
 func mayRestrict(plugin *framework.Object) bool {
 	pluginType := peekText(plugin.Key("plugin"))
 	if plugin.Key("disabled").Peek() == true {
@@ -189,7 +189,8 @@ func (r *rule) applyPlugins() {
 	for _, pluginType := range pluginTypes {
 		plugin := r.plugins[pluginType]
 		r.From = append(r.From, plugin.Field) // findings about the plugin now affect this rule
-		// accessFingerprint identifies the rule's access control, so that rules with different checks can be told apart.
+		// accessFingerprint identifies the rule's access control, so that rules with different checks can be told apart. Unlike in mayRestrict, a
+		// size limit counts as a check here.
 		if !isHarmless(pluginType) && !strings.HasSuffix(pluginType, "-transformer") {
 			r.accessFingerprint += plugin.String()
 		}

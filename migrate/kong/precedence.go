@@ -16,9 +16,7 @@ import (
 // For example, take a rule for "POST /" that needs an API key, and a public rule for "/orders". Kong gives POST /orders to the first
 // rule, because it has more kinds of conditions. Gateway API prefers the longer path, so the request would bypass the key check.
 //
-// Two fields of the embedded rule are important here. accessFingerprint is equal for rules with the same access control, and "" for a rule
-// without any. reportField is the input field to which the rule's findings in the migration report are attached. Its method Differs reports
-// a change of behavior, and FailClosed also makes the rule fail closed.
+// The embedded rule has the field accessFingerprint, which is equal for rules with the same access control, and "" for a rule without any.
 type selector struct {
 	*rule
 	gateway      *framework.Gateway // nil for a converted Ingress
@@ -43,7 +41,7 @@ func keepPrecedence(rules []*rule) {
 			all = append(all, r.selectors()...)
 		}
 	}
-	// The selectors of a rule are adjacent in the list. Call blockBarePath only for the first one, because it adds a rule to the route.
+	// blockBarePath may add a rule to the route, so call it only once for each rule. The selectors of a rule are adjacent in the list.
 	for i, s := range all {
 		if isFirstOfRule := i == 0 || all[i-1].rule != s.rule; isFirstOfRule {
 			s.blockBarePath(all)
@@ -51,7 +49,7 @@ func keepPrecedence(rules []*rule) {
 	}
 	for _, protected := range all {
 		for _, rival := range all {
-			if rival.takesRequestsFrom(protected, all) {
+			if rival.takesRequestsFrom(protected, all) { // Make the rival fail closed, and tell the user why in the migration report.
 				rival.reportField.FailClosed("Kong gives some of its requests to %s, which restricts access, and Gateway API would not; "+
 					"make the matches distinct, or give both the same plugins", protected.route.Source)
 			}
@@ -59,8 +57,8 @@ func keepPrecedence(rules []*rule) {
 	}
 }
 
-// takesRequestsFrom reports whether, after the migration, s would get requests that Kong gives to the selector protected, and would forward
-// them without the access checks of protected.
+// takesRequestsFrom reports whether the migration would let requests bypass the access checks of protected. That happens if Kong gives them
+// to protected, but headgate gives them to s.
 func (s selector) takesRequestsFrom(protected selector, all []selector) bool {
 	wouldBypassChecks := protected.accessFingerprint != "" && protected.accessFingerprint != s.accessFingerprint && len(s.BackendRefs) > 0
 	if !wouldBypassChecks || !protected.overlaps(s) {
@@ -242,9 +240,8 @@ func (s selector) rankInKong(rival selector) []int {
 		host = ""
 		length = 0
 	}
-	// Kong ranks regexes above prefixes, and implements an exact path as a regex. A prefix can count as a regex too, because for /a, Kong also
-	// adds a regex that matches exactly /a. That matters only if the rule has a regex-priority, with which this extra regex can beat a rival
-	// that is a regex or an exact path.
+	// Kong ranks regexes above prefixes, and implements an exact path as a regex. For the prefix /a, it also adds a regex that matches exactly
+	// /a. With a regex-priority, that extra regex can beat a rival that is a regex or an exact path. So the prefix then ranks as a regex.
 	competesAsRegex := s.regexPriority > 0 && rival.pathType != gatewayv1.PathMatchPathPrefix
 	if s.pathType != gatewayv1.PathMatchPathPrefix || competesAsRegex {
 		regexRank = 1
@@ -283,6 +280,7 @@ func (s selector) keepsRequestsOf(protected, rival selector) bool {
 	}
 	sameMatch := s.pathType == protected.pathType && s.literalPrefix == protected.literalPrefix && s.method == protected.method
 	sameListener := s.gateway == rival.gateway && s.listener == rival.listener
+	// The requests in question are for the narrower of the hosts of protected and rival. If s covers either host, it covers that one.
 	coversHost := covers(s.host, protected.host) || covers(s.host, rival.host)
 	if !sameMatch || !sameListener || !coversHost {
 		return false

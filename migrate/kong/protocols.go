@@ -18,7 +18,7 @@ func shareTLS(routes []*framework.Route) {
 	// r.On lists the listeners of a converted Ingress. The first is for HTTP, and any further one is for HTTPS. The list is empty for a route
 	// that already was a Gateway API route.
 	isHTTPOnlyIngress := func(r *framework.Route) bool { return len(r.On) == 1 }
-	// Start with the converted Ingresses that have HTTPS or require it.
+	// secure lists the converted Ingresses whose hosts need HTTPS. Start with those that have HTTPS or require it.
 	var secure []*framework.Route
 	for _, r := range routes {
 		hasHTTPS := len(r.On) > 1
@@ -29,8 +29,8 @@ func shareTLS(routes []*framework.Route) {
 	}
 	for i := 0; i < len(secure); i++ { // A route that gets HTTPS joins the list, because it may have further hosts to share.
 		for _, r := range routes {
-			// Add HTTPS to each HTTP-only route on the same Gateway that shares a host with secure[i]. If secure[i] is in the list because it
-			// requires HTTPS, it has no listener for HTTPS yet, and gets one here too.
+			// Add HTTPS to each HTTP-only route on the same Gateway that shares a host with secure[i]. That includes secure[i] itself, if it
+			// requires HTTPS but has no listener for it yet.
 			if !isHTTPOnlyIngress(r) || r.On[0].Gateway != secure[i].On[0].Gateway {
 				continue
 			}

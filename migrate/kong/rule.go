@@ -38,16 +38,16 @@ type rule struct {
 	// spec is the spec of the rule's EdgePolicy, and proxy becomes its `proxy` block.
 	spec, proxy framework.Map
 	// accessFingerprint is equal for rules with the same access control, and "" for a rule without any. Each access check appends a text that
-	// identifies it. keepPrecedence compares the fingerprints of overlapping rules, so that no request ends up at a rule with other checks
-	// than in Kong.
+	// identifies it. keepPrecedence compares the fingerprints of overlapping rules, to find requests that would skip a check that Kong
+	// applies.
 	accessFingerprint string
 }
 
 // rulesOf creates the rules of a route.
 //
-// It also records in c.referencedPluginsByClass which plugins the rules reference. That is needed later for the plugins that a consumer (an
-// API client) references. In Kong, such a plugin normally applies to that consumer on all routes. But if some routes reference it too, it
-// applies only on those.
+// It also records in c.referencedPluginsByClass which plugins the rules reference. That decides later where the plugin of a consumer (an
+// API client) applies. Normally it applies to that consumer on all routes. But if some routes reference the same plugin, it applies only on
+// those.
 func (c *converter) rulesOf(route *framework.Route) (all []*rule) {
 	originals := route.Rules
 	route.Rules = nil
@@ -122,9 +122,9 @@ func (r *rule) convert() {
 		}
 		return
 	}
-	// The following annotations may restrict access, and are not converted. They need no call of failClosed: the framework itself makes a rule
-	// fail closed for an annotation that was never read. But accessFingerprint must show that the rule is protected, so that no public rule
-	// takes its requests. The last entry, "configuration.konghq.com", is an old annotation that is named like Kong's API group.
+	// The following annotations may restrict access, and are not converted. They are never read, so the migration framework makes the rule
+	// fail closed by itself. But accessFingerprint must also show that the rule is protected, so that no public rule takes its requests. Early
+	// releases of Kong had the last two annotations, one of which has the same name as Kong's API group.
 	for _, name := range []string{annotationPrefix + "snis", annotationPrefix + "override", "plugins.konghq.com", kongAPIGroup} {
 		onService := r.service != nil && r.service.Annotation(name).Exists()
 		if r.route.Source.Annotation(name).Exists() || onService {

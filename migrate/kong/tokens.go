@@ -26,13 +26,12 @@ type signer struct {
 
 // readSigner parses the data of a credential's Secret, and reports whether headgate can use it.
 func readSigner(data map[string]string, secretRef framework.Value) (signer, bool) {
-	// Despite its name, the entry "key" of Kong's Secret holds the issuer. The signing key is in the entry "rsa_public_key", or, for HS256 and
-	// its relatives, in the entry "secret". The code prepares the first case, and overwrites the result in the second.
+	// Despite its name, the entry "key" of Kong's Secret holds the issuer. The signing key is in the entry "rsa_public_key".
 	s := signer{issuer: data["key"], file: "key.pem", keyRef: secretRef}
 	s.keyRef.Key = "rsa_public_key"
 	_, err := jwk.FromPEM([]byte(data[s.keyRef.Key]))
 	algorithm := cmp.Or(data["algorithm"], "HS256")
-	if strings.HasPrefix(algorithm, "HS") {
+	if strings.HasPrefix(algorithm, "HS") { // HS256 and its relatives use the shared secret in the entry "secret" instead.
 		s.file = "key.hmac"
 		s.keyRef.Key = "secret"
 		_, err = jwk.FromSecret([]byte(data[s.keyRef.Key]))
@@ -69,8 +68,8 @@ func (r *rule) convertJWT(config framework.Field) {
 	}
 	for _, user := range users {
 		for _, s := range user.signers {
-			// The issuer comes from a Secret, and must be written into the policy. That is harmless if it equals the consumer's public name.
-			// Otherwise it needs the flag --with-secrets, which r.Disclose checks.
+			// The issuer must be written into the policy, but it comes from a Secret. That reveals nothing if it equals the consumer's public name.
+			// Otherwise the user must allow it with the flag --with-secrets, which r.Disclose checks.
 			if s.issuer != user.name && !r.Disclose(s.issuer) {
 				r.failClosed(r.reportField,
 					"its EdgePolicy must name the key of each jwt credential, which is the claim iss and a value of a Secret; give --with-secrets")

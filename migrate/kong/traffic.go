@@ -34,13 +34,14 @@ func (r *rule) reportSharedCounter(plugin *framework.Object) {
 	if slices.Contains(r.routePlugins, plugin) {
 		return // A plugin that the route itself names has a counter for that route.
 	}
-	// The plugin is thus either global, or named by the route's Service. r.referencedPlugins tells which: it lists the plugins that the route
-	// or its Service names. Kong's counter is identified by the plugin and that Service.
+	// Any other plugin is either global, or named by the route's Service. Only in the second case is it in r.referencedPlugins. Kong has one
+	// counter for each pair of a plugin and such a Service.
 	var service *framework.Object // stays nil for a global plugin
 	if slices.Contains(r.referencedPlugins, plugin) {
 		service = r.service
 	}
 	counter := [2]*framework.Object{plugin, service}
+	// Report a difference when a second route uses the counter.
 	if firstRoute := r.firstRouteByCounter[counter]; firstRoute == nil {
 		r.firstRouteByCounter[counter] = r.route.Source
 	} else if firstRoute != r.route.Source {
@@ -48,20 +49,20 @@ func (r *rule) reportSharedCounter(plugin *framework.Object) {
 	}
 }
 
-// addLimits adds a limit for each period that the plugin sets. For example, `minute: 60` becomes {requests: 60, per: minute}. common holds
-// the fields that all of these limits share. addLimits adds "by" and "scope" to it where needed.
-func (r *rule) addLimits(config framework.Field, common framework.Map) {
+// addLimits adds a limit for each period that the plugin sets. For example, `minute: 60` becomes {requests: 60, per: minute}. Each limit
+// also gets the fields in sharedFields, such as the claim that ties it to one consumer. The function adds "by" and "scope" to that map.
+func (r *rule) addLimits(config framework.Field, sharedFields framework.Map) {
 	switch by := config.Key("limit_by"); by.Text() {
 	case "", "consumer", "credential":
 		if r.authPluginCount() > 0 { // without authentication, Kong also falls back to the client IP
-			common["by"] = r.consumerClaim() // the identity claim that corresponds to Kong's consumer
+			sharedFields["by"] = r.consumerClaim() // the identity claim that corresponds to Kong's consumer
 		}
 	case "ip": // headgate's default
 	default:
 		by.Differs("the limit counts for each client address instead")
 	}
 	if policy := config.Key("policy").Text(); policy == "redis" || policy == "cluster" {
-		common["scope"] = "group" // counted across all edge hosts
+		sharedFields["scope"] = "group" // counted across all edge hosts
 	}
 	// Kong's settings for shared counters need no equivalent, because headgate's hosts share their counts without Redis.
 	for _, name := range config.Keys() {
@@ -69,7 +70,7 @@ func (r *rule) addLimits(config framework.Field, common framework.Map) {
 			config.Key(name).MarkConverted()
 		}
 	}
-	// A finding can be attached to a field that is absent, so the else branch also covers the default.
+	// headgate always sends its own rate limit headers. If the field is absent, as it is by default, the note is still reported.
 	if field := config.Key("hide_client_headers"); field.Bool() {
 		field.Differs("clients get the headers RateLimit-Limit, RateLimit-Remaining and RateLimit-Reset")
 	} else {
@@ -80,7 +81,7 @@ func (r *rule) addLimits(config framework.Field, common framework.Map) {
 	for period := range strings.FieldsSeq("second minute hour day month") {
 		if requests := config.Key(period); requests.Exists() {
 			limit := framework.Map{"requests": requests.Int(), "per": period}
-			maps.Copy(limit, common)
+			maps.Copy(limit, sharedFields)
 			limits = append(limits, limit)
 			r.spec["limits"] = limits
 		}

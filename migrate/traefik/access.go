@@ -10,20 +10,18 @@ import (
 	"headgate/migrate/framework"
 )
 
-// This file converts Traefik's access control middlewares. Each converter takes the middleware's configuration and returns the spec of
-// an EdgePolicy, headgate's policy resource. Calling FailClosed on an input field makes the routes that use it reject all requests; Differs
-// and Note only add a finding to the migration report.
-//
-// The parameter result is the converted middleware, to which a converter can add header edits. The scope s identifies the Traefik
-// installation that uses the middleware.
+// This file converts Traefik's access control middlewares. Each converter takes the middleware's configuration, and returns the spec of an
+// EdgePolicy. Calling FailClosed on an input field makes the routes that use it reject all requests. Differs and Note only add a finding to
+// the migration report.
 
-// reliesOnUntrustedProxy reports whether an ipStrategy assumes a proxy in front of Traefik that headgate would not know about. headgate
-// learns only the addresses in trustedProxies, which are those that Traefik's entry points (listening ports) trust.
+// reliesOnUntrustedProxy reports whether an ipStrategy expects a proxy in front of Traefik that is missing from trustedProxies. That list
+// has the proxies that Traefik's entry points (listening ports) trust, and headgate will trust only those.
 //
-// An ipStrategy picks the client IP from X-Forwarded-For. With a depth, it takes the address at that position from the right. Otherwise it
-// takes the last address that is not in excludedIPs, which therefore lists the proxies.
+// An ipStrategy picks the client IP from X-Forwarded-For. With a depth, it takes the address at that position from the right: for "1.2.3.4,
+// 10.0.0.5", depth 2 gives 1.2.3.4. Without a depth, it takes the last address that is not in excludedIPs, so excludedIPs lists the
+// proxies.
 func reliesOnUntrustedProxy(depth int, excludedIPs, trustedProxies []string) bool {
-	if depth > 1 { // There is a chain of proxies, and the middleware does not name them, so some may be missing from the list.
+	if depth > 1 { // The middleware expects several proxies, but does not name them. So trustedProxies may lack some of them.
 		return true
 	}
 	if depth == 1 { // There is a single proxy. If any address is trusted, assume that it is that proxy's.
@@ -32,7 +30,8 @@ func reliesOnUntrustedProxy(depth int, excludedIPs, trustedProxies []string) boo
 	return slices.ContainsFunc(excludedIPs, func(network string) bool { return !slices.Contains(trustedProxies, network) })
 }
 
-// convertIPAllowList converts an ipAllowList middleware, and records whether it checks the connection's address or X-Forwarded-For.
+// convertIPAllowList converts an ipAllowList middleware, and records whether it checks the connection's address or X-Forwarded-For. s
+// identifies the Traefik installation that uses the middleware.
 func (t *translation) convertIPAllowList(s scope, config framework.Field) framework.Map {
 	var trustedProxies []string
 	for _, e := range s.entryPoints {
@@ -49,8 +48,8 @@ func (t *translation) convertIPAllowList(s scope, config framework.Field) framew
 			"list them all in forwardedHeaders.trustedIPs of the entry " +
 			"point, write depth: 1, and convert again")
 	case depth <= 0 && len(excluded) == 0:
-		// Without a strategy, Traefik checks the address of the connection. headgate uses one client IP for all checks, so chooseClientIPSource
-		// later needs to know which kinds of checks there are.
+		// Without a strategy, Traefik checks the address of the connection, and with one it checks X-Forwarded-For. headgate cannot do both,
+		// because all its checks use the same client IP. So record the choice of each allow-list, and let chooseClientIPSource decide at the end.
 		t.connectionIPChecks = append(t.connectionIPChecks, config)
 	default:
 		t.checksForwardedIP = true
@@ -66,11 +65,11 @@ func (t *translation) convertIPAllowList(s scope, config framework.Field) framew
 	return framework.Map{"clients": framework.Map{"allow": toCIDRs(ranges)}}
 }
 
-// convertBasicAuth converts a basicAuth middleware. If the users are listed inline, or in a Secret with the keys username and
-// password, it creates a new Secret in htpasswd format.
+// convertBasicAuth converts a basicAuth middleware. If the users are listed inline, or in a Secret with the keys username and password, it
+// creates a new Secret in htpasswd format. result is the converted middleware that is being built.
 func (t *translation) convertBasicAuth(result *step, middleware middlewareDefinition, config framework.Field) framework.Map {
 	secret := config.Get("secret").Text()
-	var htpasswdLines []framework.Value // The lines contain passwords, so they go into the field Hidden, which the report redacts.
+	var htpasswdLines []framework.Value // The lines contain passwords. The migration report redacts the text in Value.Hidden.
 	if data, _ := t.SecretData(middleware.namespace, secret); data["username"] != "" && data["password"] != "" {
 		htpasswdLines = append(htpasswdLines, framework.Value{Hidden: data["username"] + ":{PLAIN}" + data["password"]})
 	}
@@ -109,6 +108,7 @@ func (t *translation) convertForwardAuth(result *step, s scope, middleware middl
 		config.FailClosed("its address must be a URL without a password")
 		return nil
 	}
+	// Traefik resolves a short name such as "auth" in its own namespace, so look for the Service there first.
 	traefikNamespace := cmp.Or(s.installation.namespace, middleware.namespace)
 	host := strings.TrimSuffix(address.Hostname(), ".")
 	host = t.qualifyServiceHost(host, traefikNamespace, middleware.namespace)
@@ -151,7 +151,8 @@ func convertAuthResponseHeaders(result *step, list framework.Field) (claims, for
 		if unforwardableHeader.MatchString(name) {
 			item.Differs("the backend does not get header %s from the server", name)
 			if strings.EqualFold(name, "Authorization") || strings.Contains(name, "_") {
-				// The backend would mistake a value from the client for one from the auth server. So remove the header, with an edit that has no value.
+				// Without the auth server's value, the backend would get the client's value and trust it. So remove the header from the request. An
+				// edit without a value does that.
 				result.requestHeaders = append(result.requestHeaders, header{name: name})
 			}
 			continue

@@ -86,7 +86,7 @@ func (t *translation) convertClientIPExemptions(routers []*router) {
 			merged.matches[j].ClientIP = "" // Remove the ClientIP matcher, so that the router gets all clients.
 		}
 		routers[i] = &merged
-		t.mergedIntoClientIPRouter[fallback.source] = true // The report must not list the fallback as unused.
+		t.mergedIntoClientIPRouter[fallback.source] = true // The merged router hides the fallback, but the report must not call it unused.
 		// A ClientIP matcher checks the address of the connection, which chooseClientIPSource has to know.
 		t.connectionIPChecks = append(t.connectionIPChecks, exempt.from.Get("match"))
 	}
@@ -143,8 +143,8 @@ func (t *translation) mergeExemptSteps(exempt, fallback *router, clients string)
 	// A step that has no field set except from does nothing. It only records an input field that the router depends on. Such steps are taken
 	// over from both routers, and are ignored in the comparison.
 	hasEffect := func(st *step) bool { return !reflect.DeepEqual(st, &step{from: st.from}) }
-	// Each of the exempt router's steps that has an effect must also occur in the fallback, in the same order. unmatched holds those that have
-	// not been found there yet.
+	// The fallback must have all of the exempt router's steps that have an effect, in the same order. The first loop collects them in
+	// unmatched, and the second loop removes each as it finds it in the fallback.
 	var unmatched []*step
 	for _, st := range exempt.steps {
 		if hasEffect(st) {

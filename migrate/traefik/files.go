@@ -13,10 +13,10 @@ import (
 // that cannot be read might restrict access, so the converted routes then fail closed: they reject all requests.
 //
 // An installation is one deployment of Traefik. Its static configuration is collected in install.options, under keys such as "log.level",
-// and its dynamic configuration in install.files. A framework.Field is one field of an input manifest. FailClosed makes the routes that
-// depend on a field fail closed, and CloseAll does so for all routes. A remedy tells the user how to make the configuration readable.
+// and its dynamic configuration in install.files. A framework.Field is one field of an input manifest.
 
-// closeForUnreadableConfig makes all routes fail closed, because a field refers to configuration that cannot be read.
+// closeForUnreadableConfig makes all routes fail closed, because a field refers to configuration that cannot be read. remedy tells the user
+// how to make it readable.
 func (t *translation) closeForUnreadableConfig(field framework.Field, remedy string) {
 	t.CloseAll(field,
 		"this configuration is not read, and may give an entry point middlewares or demand client certificates; %s, and convert again", remedy)
@@ -119,7 +119,6 @@ func (t *translation) checkMounts(install *installation, mounts []unreadableMoun
 			configContainsMount := strings.HasPrefix(mountPath, configPath+"/")
 			return hasVariable || mountContainsConfig || configContainsMount
 		}
-		// defaultConfigPath, below, matches the places where Traefik looks for its static configuration by default.
 		if defaultConfigPath.MatchString(mountPath) || slices.ContainsFunc(configPaths, mayOverlap) {
 			t.closeForUnreadableConfig(m.mount, m.remedy)
 		}

@@ -11,8 +11,9 @@ import (
 // A middleware such as redirectScheme redirects requests that arrive over HTTP, and lets those over HTTPS pass. A filter of Gateway API
 // cannot depend on the scheme. So an HTTPRoute that has such a middleware, and listeners for both schemes, must become two routes.
 
-// chooseScheme returns the scheme, "http" or "https", for which the middlewares of the route's rules are converted. If the middlewares
-// redirect all the route's HTTP requests, it first hands the HTTP listeners over to a new route that only redirects.
+// chooseScheme returns the scheme, "http" or "https", for which the middlewares of a.route are converted. stepsByRule holds the converted
+// middlewares of each rule. If they redirect all HTTP requests, the function first hands the HTTP listeners over to a new route that only
+// redirects.
 func (a *routeAdapter) chooseScheme(stepsByRule map[*framework.Rule][]*step) string {
 	plain, secure := a.parentsWithProtocol(gatewayv1.HTTPProtocolType), a.parentsWithProtocol(gatewayv1.HTTPSProtocolType)
 	if plain.isEmpty() {
@@ -28,7 +29,8 @@ func (a *routeAdapter) chooseScheme(stepsByRule map[*framework.Rule][]*step) str
 		}
 	}
 	if len(redirecting) == 0 || len(redirecting) < len(a.route.Rules) {
-		// The other rules need the HTTP listeners, so the route must keep them. If no rule redirects, there is nothing to report.
+		// At least one rule serves plain HTTP, so the route must keep its HTTP listeners. Any other rules lose their redirect, which is reported
+		// on the rule's field in the input (From[0]).
 		for _, routeRule := range redirecting {
 			routeRule.From[0].Differs("requests over plain HTTP are served instead of being redirected, because other rules of the route " +
 				"serve them too; move this rule to an HTTPRoute of its own, and convert again")

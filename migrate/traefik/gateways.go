@@ -31,9 +31,8 @@ func (t *translation) gatewayAPIInstallation() *installation {
 	return t.installations[0]
 }
 
-// entryPointAt returns the exposed entry point with the given port, or nil. The port may be the container port, such as 8443, or the
-// external port (publicPort), such as 443. Both occur, because a listener of a Traefik Gateway names the container port until
-// attachToParent converts it.
+// entryPointAt returns the exposed entry point with the given port, or nil. The port may be the container port, such as 8443, or the public
+// port, such as 443. A listener of a Traefik Gateway has the container port at first, and attachToParent changes it to the public port.
 func (in *installation) entryPointAt(port int, udp bool) *entryPoint { //nolint:revive // flag-parameter: a fact about the route
 	for _, e := range in.entryPoints {
 		isExposed := e.publicPort != 0
@@ -59,8 +58,8 @@ func (in *installation) isUnreachable(l gatewayv1.Listener) bool {
 	return slices.ContainsFunc(in.entryPoints, func(e *entryPoint) bool { return e.containerPort == int(l.Port) })
 }
 
-// externalPort maps a listener's port to the port that clients use, for example 8443 to 443.
-func (in *installation) externalPort(port gatewayv1.PortNumber, udp bool) gatewayv1.PortNumber {
+// toPublicPort maps a listener's port to the port that clients use, for example 8443 to 443.
+func (in *installation) toPublicPort(port gatewayv1.PortNumber, udp bool) gatewayv1.PortNumber {
 	if e := in.entryPointAt(int(port), udp); e != nil {
 		return gatewayv1.PortNumber(e.publicPort)
 	}
@@ -107,10 +106,11 @@ func (a *routeAdapter) applyEntryPoint(port int, protocol gatewayv1.ProtocolType
 // addRedirectRoute adds a route that redirects all requests for the hostnames of a.route, as an entry point's redirect does.
 func (a *routeAdapter) addRedirectRoute(redirectRouter *router, port int) *framework.Route {
 	allRequests := rule.Match{}
-	// Simulate the redirect for plain HTTP requests on this port. It treats all paths alike, so the first branch describes it.
-	branches := redirectRouter.chain(allRequests).branches(allRequests, "http", port)
+	// Simulate the router's chain of middlewares, which is only the redirect, for plain HTTP requests on this port. The redirect treats all
+	// paths alike, so the first branch describes it.
+	redirectBranches := redirectRouter.chain(allRequests).splitByEffect(allRequests, "http", port)
 	redirectRule := &framework.Rule{From: []framework.Field{redirectRouter.from}}
-	applySteps(redirectRule, redirectRouter.steps, branches[0], "http")
+	applySteps(redirectRule, redirectRouter.steps, redirectBranches[0], "http")
 	return a.AddRoute(&framework.Route{
 		Source: a.route.Source, Name: a.route.Source.Name + "-redirect", Hostnames: a.route.Hostnames, Rules: []*framework.Rule{redirectRule},
 	})
@@ -136,30 +136,31 @@ func (a *routeAdapter) closeForClientCertificates(e *entryPoint) {
 // route gets web. If all listeners serve the route, its reference stays as it is.
 func (a *routeAdapter) attachToParent(ref gatewayv1.ParentReference, gateway *framework.Gateway) {
 	if ref.Port != nil {
-		ref.Port = new(a.install.externalPort(*ref.Port, a.route.Kind == "UDPRoute"))
+		ref.Port = new(a.install.toPublicPort(*ref.Port, a.route.Kind == "UDPRoute"))
 	}
 	var servingRefs []gatewayv1.ParentReference
 	keepsAllListeners := true
 	listeners := gateway.ListenersOf(a.route, ref)
-	for j, listener := range listeners {
-		port := a.install.externalPort(listener.Port, listener.Protocol == gatewayv1.UDPProtocolType)
-		// The slice belongs to the converted Gateway, so this changes the port in the output. The loop's copy, listener, keeps the original port.
+	for j, original := range listeners {
+		port := a.install.toPublicPort(original.Port, original.Protocol == gatewayv1.UDPProtocolType)
+		// Change the port in the converted Gateway, for example from 8443 to 443. From here on, listeners[j] has the public port, and original
+		// still has the container port.
 		listeners[j].Port = port
-		isHTTP := listener.Protocol == gatewayv1.HTTPProtocolType || listener.Protocol == gatewayv1.HTTPSProtocolType
+		isHTTP := original.Protocol == gatewayv1.HTTPProtocolType || original.Protocol == gatewayv1.HTTPSProtocolType
 		// Skip the listeners that ref does not select, and those whose protocol does not fit the kind of the route.
 		if !selectsListener(ref, listeners[j]) || isHTTP != a.route.IsHTTP() {
 			continue
 		}
-		if a.install.isUnreachable(listener) {
+		if a.install.isUnreachable(original) {
 			a.route.Source.Get("spec.parentRefs").Differs("listener %s cannot be reached from outside the cluster, so nothing is served there",
-				listener.Name)
+				original.Name)
 			keepsAllListeners = false
 			continue
 		}
 		listenerRef := ref
-		listenerRef.SectionName = &listener.Name
-		passthrough := listener.TLS != nil && listener.TLS.Mode != nil && *listener.TLS.Mode == gatewayv1.TLSModePassthrough
-		redirectRoute := a.applyEntryPoint(int(port), listener.Protocol, passthrough)
+		listenerRef.SectionName = &original.Name
+		passthrough := original.TLS != nil && original.TLS.Mode != nil && *original.TLS.Mode == gatewayv1.TLSModePassthrough
+		redirectRoute := a.applyEntryPoint(int(port), original.Protocol, passthrough)
 		if redirectRoute != nil {
 			redirectRoute.Parents = append(redirectRoute.Parents, listenerRef)
 			redirectRoute.Gateways = append(redirectRoute.Gateways, gateway)
@@ -186,7 +187,7 @@ func (t *translation) adaptGatewayRoute(route *framework.Route) {
 		t.DropUnwatched(route.Source)
 		return
 	}
-	route.Installation = adapter.install.model // the migration framework's record of the installation
+	route.Installation = adapter.install.frameworkRecord
 	// Attach the route anew, only to the listeners that really serve it. Parents and Gateways are parallel lists.
 	parents := route.Parents
 	gateways := route.Gateways
@@ -243,14 +244,14 @@ func applyStepsToExistingRule(routeRule *framework.Rule, steps []*step, scheme s
 			isSinglePrefix = path.Type == nil || *path.Type == "PathPrefix"
 		}
 		ruleInInput := routeRule.From[0]
-		// Simulate the middlewares to find the branches. mustNotFallThrough makes the branches cover all paths of the rule, so a single branch
-		// means that all paths are treated alike.
+		// Simulate the middlewares to find the branches. A single branch means that all paths are treated alike. That holds only if the branches
+		// cover all paths of the rule, which mustNotFallThrough ensures.
 		middlewares := chain{steps: steps, from: ruleInInput, mustNotFallThrough: true}
 		defaultPorts := map[string]int{"http": 80, "https": 443}
-		branches := middlewares.branches(match, scheme, defaultPorts[scheme])
+		ruleBranches := middlewares.splitByEffect(match, scheme, defaultPorts[scheme])
 		alreadyChangesURL := routeRule.HasFilter("URLRewrite") || routeRule.HasFilter("RequestRedirect")
-		if isSinglePrefix && len(branches) == 1 && !alreadyChangesURL {
-			singleBranch = branches[0]
+		if isSinglePrefix && len(ruleBranches) == 1 && !alreadyChangesURL {
+			singleBranch = ruleBranches[0]
 		} else {
 			ruleInInput.FailClosed("its middlewares do not treat all paths of the rule alike; write a rule with one PathPrefix for each")
 		}

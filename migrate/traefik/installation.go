@@ -14,7 +14,7 @@ import (
 // A framework.Field is one field of the migration's input. Its methods Note and Differs add a finding about it to the migration report:
 // Note only informs, and Differs says that headgate will behave differently.
 
-// noDefaultServiceType tells framework.IsPrivate not to assume a type for a Service whose Helm values name none.
+// With noDefaultServiceType, framework.IsPrivate does not assume the type ClusterIP for a Service whose Helm values name no type.
 const noDefaultServiceType = ""
 
 // installation is one deployment of Traefik, read from its workload or its Helm values. A cluster may have several, such as an
@@ -24,8 +24,8 @@ type installation struct {
 	// marks it as converted.
 	options
 	name, namespace string
-	// model is the migration framework's view of the installation. It is set after the options are read.
-	model *framework.Installation
+	// frameworkRecord describes the installation to the migration framework. register sets it, after the options are read.
+	frameworkRecord *framework.Installation
 	// from is the pod spec or the Helm values. If the input has neither, assumed is true and the chart's defaults are used.
 	from    framework.Field
 	assumed bool
@@ -51,7 +51,8 @@ type entryPoint struct {
 	// publicPort is the port that clients use, or 0 if the entry point is not exposed.
 	publicPort, containerPort int
 	udp                       bool
-	// service is set if the entry point is exposed by an additional Service that needs a Gateway of its own. It is then that Gateway's label.
+	// service is "" if the entry point uses the installation's Gateway. If an additional Service exposes the entry point and needs a Gateway
+	// of its own, service is the label of that Gateway.
 	service string
 
 	routers       []*router // for HTTP
@@ -142,11 +143,11 @@ func (t *translation) readChart(in *installation, values framework.Field) {
 	t.checkMounts(in, mounts)
 }
 
-// readExposure handles a chart whose main Service is private, for example of the type ClusterIP. There are two cases:
-//   - Clients reach Traefik in another way, through host ports or another Service. The main Service is then marked in privateServices,
-//     so that its ports are ignored.
-//   - Nothing else exposes Traefik. Its routes are then not public, and the migration must not publish them. The main Service stays
-//     unmarked, so t.ChartExposure is called, which makes the routes fail closed. For a public Service, that call restricts nothing.
+// readExposure finds out from the Helm values how clients reach Traefik. If the chart's main Service is private, for example of the type
+// ClusterIP, there are two cases:
+//   - Clients reach Traefik through host ports or through another Service. The main Service is then marked in privateServices, so that
+//     its ports are ignored.
+//   - Nothing else exposes Traefik. Its routes are then not public, and must fail closed so that the migration does not publish them.
 func (t *translation) readExposure(in *installation, values framework.Field) {
 	// The settings can be directly under "service", or under "service.spec".
 	for _, service := range []framework.Field{values.Get("service"), values.Get("service.spec")} {
@@ -156,7 +157,7 @@ func (t *translation) readExposure(in *installation, values framework.Field) {
 			in.privateServices["default"] = replacedByServices || framework.HasHostPorts(values)
 		}
 		if !in.privateServices["default"] {
-			t.ChartExposure(values, service)
+			t.ChartExposure(values, service) // makes all routes fail closed if Traefik is not public, and restricts nothing otherwise
 		}
 	}
 }
@@ -195,20 +196,20 @@ func (t *translation) readWorkload(in *installation, o *framework.Object) bool {
 // addressPort captures the port and the optional protocol of an address such as ":53/udp".
 var addressPort = regexp.MustCompile(`(\d+)(?:/(\w+))?$`)
 
-// readEntryPoints creates the entry points from the options, and calls setExternalPort for each.
-func (in *installation) readEntryPoints(setExternalPort func(*entryPoint)) {
+// readEntryPoints creates the entry points from the options, and calls setPublicPort for each.
+func (in *installation) readEntryPoints(setPublicPort func(*entryPoint)) {
 	for _, name := range in.childNames("entrypoints") {
 		e := &entryPoint{installation: in, name: name}
 		if parts := addressPort.FindStringSubmatch(e.option("address").value); parts != nil {
 			e.containerPort, _ = strconv.Atoi(parts[1]) // The pattern matches only digits.
 			e.udp = strings.EqualFold(cmp.Or(e.option("protocol").value, parts[2]), "udp")
-			setExternalPort(e)
+			setPublicPort(e)
 			in.entryPoints = append(in.entryPoints, e)
 		}
 	}
 }
 
-// setPortFromChart sets an entry point's external port from the Helm values.
+// setPortFromChart sets an entry point's public port from the Helm values.
 func (in *installation) setPortFromChart(e *entryPoint) {
 	// The option "expose" publishes the entry point on the main Service, and "expose.NAME" on the additional Service NAME. Use the first of
 	// these Services that is public.
@@ -225,14 +226,14 @@ func (in *installation) setPortFromChart(e *entryPoint) {
 	if exposed {
 		e.publicPort = cmp.Or(port, e.containerPort)
 	} else if len(in.replacementServices) > 0 {
-		// Helm values have no pod spec, so the list of container ports is nil. The chart names each container port after its entry point, so a
-		// Service can still target it by that name.
+		// Helm values have no pod spec, so there are no container ports to pass (nil). The chart names each container port after its entry point,
+		// so a Service may use e.name as its targetPort.
 		e.setPortFromServices(in.replacementServices, nil, e.name)
 	}
 }
 
-// setPortFromServices sets the external port from the first Service that targets the entry point, or else from a host port.
-// portNames are further names of the entry point's container port.
+// setPortFromServices sets the public port from the first Service that targets the entry point, or else from a host port. portNames are
+// further names of the entry point's container port.
 func (e *entryPoint) setPortFromServices(services []*framework.Object, containerPorts []framework.Field, portNames ...string) {
 	// A Service's targetPort may give the container port by number or by name.
 	targets := append([]string{strconv.Itoa(e.containerPort)}, portNames...)
@@ -266,8 +267,10 @@ func (e *entryPoint) setPortFromServices(services []*framework.Object, container
 			return
 		}
 	}
-	// No Service targets the entry point. A host port, if one was found above, stays. Otherwise clients use the container port if Traefik is
-	// on the host network. Failing that, if the input has no Services at all, assume the chart's port mapping.
+	// No Service targets the entry point. So use the first of these that applies:
+	//   - the host port that the first loop has found;
+	//   - the container port, if Traefik is on the host network;
+	//   - the chart's port mapping, if the input has no Services at all.
 	hostNetwork := e.from.Get("hostNetwork").Bool()
 	if e.publicPort != 0 || e.isInternal() {
 		return

@@ -39,8 +39,8 @@ type step struct {
 	*urlTransform // nil unless the middleware rewrites the path or redirects
 }
 
-// allowsHosts reports whether the step lets requests for all these hosts pass. An empty list stands for every possible host, as it does in
-// a route. In that case, the result is true only if the step has no allowedHosts.
+// allowsHosts reports whether the step lets the requests for all these hosts pass. A call without hosts asks about every possible host,
+// because that is what a route without hostnames serves.
 func (st *step) allowsHosts(hosts ...string) bool {
 	if len(st.allowedHosts) == 0 {
 		return true
@@ -50,7 +50,7 @@ func (st *step) allowsHosts(hosts ...string) bool {
 			return false
 		}
 	}
-	return len(hosts) > 0 // The step limits the hosts, so it does not allow the empty list.
+	return len(hosts) > 0 // A step with allowedHosts does not allow every possible host.
 }
 
 type header struct{ name, value string }
@@ -183,7 +183,8 @@ func (t *translation) resolveMiddleware(refScope scope, name, namespace string, 
 	members := t.resolveMiddlewareRefs(defScope, def.spec.Get("chain.middlewares"), append(parentChains, id))
 	t.middlewareSteps[id] = append(t.middlewareSteps[id], members...)
 	if defScope.inFileProvider {
-		// These two lists were read item by item. Mark them as read as a whole, so that the check below accepts them.
+		// These two lists were read item by item, so the lists themselves still count as unread. Mark them as read, or failClosedOnUnreadFields
+		// would report them.
 		def.spec.Get("chain.middlewares").AcceptTexts()
 		def.spec.Get("forwardAuth.authResponseHeaders").AcceptTexts()
 		// A field that no converter has read might restrict access. The framework looks for such fields only in Kubernetes objects.
@@ -271,8 +272,8 @@ func convertRateLimit(config framework.Field) framework.Map {
 	//   - a second otherwise.
 	burst := config.Get("burst")
 	burstSize := max(1, burst.Int())
-	burstExceedsOneSecond := average < period.Seconds()*float64(burstSize) // requests per second < burstSize
-	isBelowOnePerMinute := average < period.Minutes()                      // requests per minute < 1
+	burstExceedsOneSecond := average < period.Seconds()*float64(burstSize) // that is: requests per second < burstSize
+	isBelowOnePerMinute := average < period.Minutes()                      // that is: requests per minute < 1
 	windowName, window := "second", time.Second
 	if isBelowOnePerMinute {
 		windowName, window = "hour", time.Hour

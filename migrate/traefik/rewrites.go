@@ -15,12 +15,11 @@ import (
 // This file converts Traefik's rewrite and redirect middlewares. Traefik can chain them and use regular expressions, but a Gateway API
 // rule has at most one such filter, which replaces a prefix or the whole path with fixed text.
 //
-// So the converter simulates the chain on sample paths. It chooses them around each "literal", a fixed path that a middleware mentions,
-// such as /api. Each range of paths that behaves the same way becomes a rule. For example, stripPrefix /api turns the sample /api/k7q into
-// /k7q, which gives "replace /api with /".
+// So the converter simulates the chain of middlewares on sample paths. For example, stripPrefix /api turns the sample /api/k7q into /k7q.
+// That gives a rule for the prefix /api, with the filter "replace /api with /". The samples are built from the "literals": the fixed paths
+// that the middlewares mention, such as /api.
 //
-// Start reading at chain.branches. A step is one converted middleware. It embeds a *urlTransform, which is nil unless the middleware
-// rewrites or redirects.
+// Start reading at chain.splitByEffect.
 //
 // A framework.Field is a field of the Traefik configuration. Three of its methods add a finding to the migration report: Note
 // (information), Differs (the behavior changes) and FailClosed (the routes fail closed, and reject all requests).
@@ -162,8 +161,8 @@ func newRegexTransform(config framework.Field, patterns []string, apply func(*re
 			config.FailClosed("the regular expression is invalid")
 			return nil
 		}
-		// anyHost is false if the pattern tests only a part of the hostname, as `^https://www\..*` does.
-		hosts, paths, anyHost, ok := rule.ExtractLiterals(re)
+		// onlyWholeHosts is false if the pattern tests only a part of the hostname, as `^https://www\..*` does.
+		hosts, paths, onlyWholeHosts, ok := rule.ExtractLiterals(re)
 		if !ok {
 			config.FailClosed(
 				"Gateway API replaces only a whole path or a literal prefix, and this regular expression asks for more; write a rule for each path")
@@ -172,7 +171,7 @@ func newRegexTransform(config framework.Field, patterns []string, apply func(*re
 		compiled = append(compiled, re)
 		transform.literalHosts = append(transform.literalHosts, hosts...)
 		transform.literalPaths = append(transform.literalPaths, paths...)
-		transform.needsHost = transform.needsHost || !anyHost
+		transform.needsHost = transform.needsHost || !onlyWholeHosts
 	}
 	transform.run = func(r *request) {
 		for _, re := range compiled {
@@ -222,9 +221,9 @@ const (
 	secondSamplePath = "/w3/Z9.j/"
 )
 
-// simulation finds out how the steps (converted middlewares) treat the requests for one host and port.
+// simulation finds out how a chain of middlewares treats the requests for one host and port.
 type simulation struct {
-	steps []*step
+	steps []*step // the converted middlewares; a step's embedded *urlTransform is nil unless it rewrites or redirects
 	start request
 	// ranges holds the results. If ranges overlap, the later one wins.
 	ranges []pathRange
@@ -313,8 +312,8 @@ func (s *simulation) findRanges() bool {
 		s.probeExactPath(withLeadingSlash(base), literal)
 		s.probeExactPath(base+"/", literal)
 	}
-	// Each redirect needs a valid target. request.redirect marks an invalid one with an empty scheme. A target host that contains the sample
-	// text was built from the request's own path or made-up host, which no filter can express.
+	// Each redirect needs a target that a filter can express. An empty scheme means that the target was no HTTP URL. A host with the sample
+	// text in it was built from a part of the request, but a filter can redirect only to a fixed host.
 	for _, p := range s.ranges {
 		redirects := p.redirectCode != 0
 		targetIsInvalid := p.scheme == "" || strings.Contains(p.host, sampleText)
@@ -384,9 +383,9 @@ type chain struct {
 	mustNotFallThrough bool
 }
 
-// branches splits a match into parts on which the steps have a single effect, with the most specific part first. If that is
-// impossible, it makes the routes fail closed.
-func (c chain) branches(match rule.Match, scheme string, port int) (all []branch) {
+// splitByEffect splits a match into branches, on each of which the steps have a single effect. The most specific branch comes first. If no
+// such split is possible, it makes the routes fail closed.
+func (c chain) splitByEffect(match rule.Match, scheme string, port int) (all []branch) {
 	sim := &simulation{steps: c.steps, start: request{scheme: scheme, host: match.Host.Name, port: strconv.Itoa(port)}}
 	if sim.start.port == defaultPort(scheme) {
 		sim.start.port = ""
@@ -399,7 +398,7 @@ func (c chain) branches(match rule.Match, scheme string, port int) (all []branch
 		for _, st := range transforms {
 			for _, host := range st.literalHosts {
 				if part, found := match.Intersect(rule.Match{Host: rule.Host{Name: host}}); found {
-					all = append(all, c.branches(part, scheme, port)...)
+					all = append(all, c.splitByEffect(part, scheme, port)...)
 				}
 			}
 		}
@@ -432,15 +431,15 @@ func (c chain) branchesOfRanges(match rule.Match, sim *simulation) (all []branch
 			}
 			continue
 		}
-		// The range is unconvertible, so it gets no branch, but only a finding in the report. Its paths end up in a less specific range. For the
-		// literal /api, it has either paths such as /x/api, or paths such as /apix (a "partial segment").
+		// The range is unconvertible, so it gets only a finding in the report. Its paths end up in the branch of a less specific range. For the
+		// literal /api, such a range has either the paths like /x/api, or the paths like /apix. The latter is called a partial segment.
 		if !p.paths.IsPartialSegment() {
 			c.from.Differs("a path that has %s behind its beginning is not rewritten there; begin the regular expression with ^", p.literal)
 			continue
 		}
 		if coversWholeMatch && match.Path.IsPartialSegment() && !c.mustNotFallThrough {
 			// The match has only paths such as /apix, and its rule checks no access. Stop here, so that no branch covers these paths, and other
-			// rules get them. PrefixDiffers builds the message from the prefix, from what happens to the paths, and from the reason.
+			// rules get them. The message reads "paths such as /apix … go to other rules, because Gateway API replaces only whole segments".
 			c.from.Differs("%s", framework.PrefixDiffers(p.literal, "go to other rules", framework.WholeSegments))
 			return all
 		}
@@ -460,7 +459,7 @@ func (c chain) effectWithQuery(sim *simulation, p pathRange) effect {
 	noQuery := sim.run(p.sample)
 	withQuery := sim.run(p.sample + "?" + sampleText)
 	switch {
-	case noQuery.path != p.path: // probePartialMatch has replaced Traefik's target.
+	case noQuery.path != p.path: // The range has paths like /x/api, and probePartialMatch has given it the target of /api itself.
 		c.from.Note("a path that only contains %s is redirected to %s", p.literal, p.path)
 	case withQuery.redirectCode == 0: // Traefik does not redirect a request with a query, but headgate will.
 		c.from.Note("%s is redirected with a query, too", p.sample)

@@ -122,8 +122,8 @@ func (t *translation) readIngressRoute(s scope, object *framework.Object) {
 	if f := object.Get("spec.tls"); f.Exists() {
 		tls = t.readTLS(s, f)
 	}
-	// t.Uncounted marks the objects that the report leaves out of its totals. These are the objects whose routes all lead to Traefik's
-	// built-in services, such as its dashboard. Start with true, and let the loop clear the mark at the first other route.
+	// The report does not count an object as a route if all its routes lead to Traefik's built-in services, such as its dashboard. So start
+	// with t.Uncounted set, and let the loop clear it at the first route to any other service.
 	t.Uncounted[object] = len(object.Get("spec.routes").Items()) > 0
 	for _, route := range object.Get("spec.routes").Items() {
 		r := t.routerOfRoute(s, object, route, tls)
@@ -201,8 +201,7 @@ func (t *translation) readIngress(in *installation, object *framework.Object) {
 	tls := t.readIngressTLS(in, object)
 	annotation(object, "router.rulesyntax").MarkConverted()
 	reportIgnoredAnnotations(object)
-	// addRouter creates a router, and adds it to the entry points. from is the path or the default backend in the input, which gets the
-	// findings.
+	// addRouter creates a router for a path or a default backend of the Ingress (from), and adds it to the entry points.
 	addRouter := func(from, backend framework.Field) *router {
 		r := &router{source: object, from: from, tls: tls, service: t.readIngressBackend(in, object.Namespace, backend)}
 		r.steps = slices.Concat(steps, r.service.steps)
@@ -215,6 +214,7 @@ func (t *translation) readIngress(in *installation, object *framework.Object) {
 	}
 	rules := object.Get("spec.rules").Items()
 	if defaultBackend := object.Get("spec.defaultBackend"); defaultBackend.Exists() && len(rules) == 0 {
+		// The first argument is the field that gets the findings, and the second is the backend. For a default backend, they are the same.
 		addRouter(defaultBackend, defaultBackend).parseRule(`PathPrefix("/")`, math.MinInt32) // A default backend has the lowest priority.
 	} else if defaultBackend.Exists() {
 		defaultBackend.Note("Traefik ignores it beside rules")

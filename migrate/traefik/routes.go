@@ -14,13 +14,14 @@ import (
 	"headgate/migrate/traefik/rule"
 )
 
-// This file turns the routers of a Traefik entry point into Gateway API routes. Each router is first expanded into claims, which are
-// pairs of a request match and a target. rule.Order then adjusts the claims so that Gateway API's precedence gives the same result as
-// Traefik's priorities.
+// This file turns the routers of a Traefik entry point (a listening port) into Gateway API routes. Each router is first expanded into
+// claims. A claim is a request match together with the target that should get those requests.
 //
-// Routers and options remember the input field that they came from (from). Three methods of such a field add a finding to the
-// migration report: Note only informs, Differs says that the converted route behaves differently, and FailClosed also makes the rules
-// that come from the field reject all requests (fail closed).
+// In Traefik, the router with the highest priority wins, but in Gateway API the most specific match does. rule.Order narrows and adds
+// claims until both give the same result.
+//
+// The field `from` of a router or option is its place in the input. Three of its methods add a finding to the migration report: Note only
+// informs, Differs says that the converted route behaves differently, and FailClosed also makes the converted rules reject all requests.
 
 // target describes how matching requests are handled: by which router, and with which rewrite or redirect.
 type target struct {
@@ -35,15 +36,15 @@ func (t target) mayRejectClients() bool {
 	return anyRestrictsAccess(t.steps) || t.allowedClients != "" || t.deniedClients != ""
 }
 
-// interchangeable reports whether it is acceptable that requests for the target first go to the target second instead. rule.Order asks this
-// when the matches of two claims overlap. It is acceptable for two different routers of equal priority, because Traefik leaves their order
-// undefined, unless the requests would then bypass the access checks of first.
-func interchangeable(first, second target) bool {
-	if first == second {
+// interchangeable reports whether the requests that belong to intended may go to substitute instead. rule.Order asks this when two claims
+// overlap. Traefik leaves the order of two routers with equal priority undefined, so either may get the requests. But they must not bypass
+// an access check that way.
+func interchangeable(intended, substitute target) bool {
+	if intended == substitute {
 		return true
 	}
-	bypassesChecks := first.mayRejectClients() && !second.mayRejectClients()
-	return first.router != second.router && first.priority == second.priority && !bypassesChecks
+	bypassesChecks := intended.mayRejectClients() && !substitute.mayRejectClients()
+	return intended.router != substitute.router && intended.priority == substitute.priority && !bypassesChecks
 }
 
 // sortByPriority puts the highest priority first. On a tie, routers with access checks come first.
@@ -82,8 +83,8 @@ func (e *entryPoint) newRedirectRouter() *router {
 	permanent := e.option(prefix+"permanent").value != "false"
 	redirect := redirectToScheme(scheme, port, redirectStatus(permanent))
 	matchAll := rule.Match{}
-	// The option comes from Traefik's workload or Helm release, so that object becomes the route's source. The report lists a source's fields
-	// that were not converted. These fields have nothing to do with the route, so mark all of them as converted.
+	// The router's source is the object that has the option: Traefik's workload or Helm release. The report lists the unconverted fields of
+	// each source. A workload has many fields that have nothing to do with routing, so mark all of them as converted.
 	to.from.Object().MarkConverted()
 	return &router{
 		source: to.from.Object(), from: to.from, matches: []rule.Match{matchAll}, priority: cmp.Or(priority, math.MaxInt),
@@ -136,7 +137,7 @@ func (t *translation) convertHTTPRouters(e *entryPoint) {
 			tlsFields = t.configureListenerTLS(&hostListener, e, claim.Host.Name, routers)
 		}
 		route := t.routeFor(r.source, t.chooseRouteKind(claim), claim.Host.Name, hostListener, tlsFields)
-		route.Installation = e.model // the Traefik deployment that serves the route before the migration
+		route.Installation = e.frameworkRecord // the Traefik deployment that serves the route before the migration
 		t.addRule(route, claim, scheme)
 	}
 }
@@ -186,10 +187,9 @@ func (t *translation) chooseRouteKind(claim rule.Claim[target]) string {
 	return ""
 }
 
-// claimsOf expands routers, which are sorted by descending priority, into claims in the same order. With HTTPS, each exact hostname gets a
-// listener of its own, and claimsFor needs the list of these hostnames.
+// claimsOf expands routers into claims. The routers must be sorted by descending priority, and the claims keep that order.
 func claimsOf(routers []*router, scheme string, port int) (claims []rule.Claim[target]) {
-	var exactHTTPSHosts []rule.Host
+	var exactHTTPSHosts []rule.Host // Each of these gets an HTTPS listener of its own.
 	for _, r := range routers {
 		for _, m := range r.matches {
 			if scheme == "https" && m.Host.IsExact() && !slices.Contains(exactHTTPSHosts, m.Host) {
@@ -200,8 +200,8 @@ func claimsOf(routers []*router, scheme string, port int) (claims []rule.Claim[t
 	for i, r := range routers {
 		for _, m := range r.matches {
 			m = r.reviewMatch(m, routers[i+1:])
-			// branches splits the match into parts that each have a single rewrite or redirect (their effect).
-			for _, b := range r.chain(m).branches(m, scheme, port) {
+			// A rule has only one rewrite or redirect (its effect). So split the match if the middlewares treat some of its paths differently.
+			for _, b := range r.chain(m).splitByEffect(m, scheme, port) {
 				handler := target{router: r, effect: b.effect, allowedClients: r.clientsOf(m), deniedClients: strings.Join(m.DeniedClientIPs, ",")}
 				claims = append(claims, claimsFor(handler, b.Match, exactHTTPSHosts)...)
 			}
@@ -332,7 +332,7 @@ func (t *translation) convertStreamRouters(e *entryPoint) {
 			tlsFields = t.configureListenerTLS(&listener, e, claim.Host.Name, e.streamRouters)
 		}
 		route := t.routeFor(r.source, kind, claim.Host.Name, listener, tlsFields)
-		route.Installation = e.model
+		route.Installation = e.frameworkRecord
 		route.Rules = append(route.Rules, &framework.Rule{
 			HTTPRouteRule: gatewayv1.HTTPRouteRule{BackendRefs: r.service.backends}, From: []framework.Field{r.from},
 		})
@@ -359,7 +359,7 @@ func (t *translation) routeFor(
 }
 
 // onlyHostname returns the hostname of a route that has not been merged yet, or "" if the route serves all hosts.
-func onlyHostname(r *framework.Route) string { return cmp.Or(r.Hostnames...) }
+func onlyHostname(r *framework.Route) string { return cmp.Or(r.Hostnames...) } // The list has at most one entry.
 
 // copyHTTPRoutesToMTLSGateways handles hosts that were moved to a separate Gateway because they require client certificates. A
 // hostname resolves to only one Gateway, so that Gateway must serve the host's plain HTTP routes too.

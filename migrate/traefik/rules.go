@@ -12,9 +12,7 @@ import (
 	"headgate/migrate/traefik/rule"
 )
 
-// This file converts a Traefik router and its middlewares into the rules of an HTTPRoute. A step is one converted middleware. An effect
-// is the rewrite or redirect that the steps cause together. A branch is a request match with its effect. For example, a router for all
-// paths with stripPrefix /api has one branch for /api, which removes that prefix, and one branch without effect for the other paths.
+// This file converts a Traefik router and its middlewares into the rules of an HTTPRoute. A step is one converted middleware.
 //
 // A rule's From lists the fields of the input manifests from which it was converted. From[0] is the router's field, and the middlewares
 // follow. Such a field has three methods that add a line to the migration report: Note informs, Differs warns of a change in behavior, and
@@ -43,6 +41,7 @@ func (t *translation) addRule(route *framework.Route, claim rule.Claim[target], 
 			handler.from.FailClosed("allowedHosts of its middleware does not list the host")
 		}
 	}
+	// A branch is a request match together with its effect, which is the one rewrite or redirect that the steps cause for those requests.
 	replacesPrefix := applySteps(routeRule, handler.steps, branch{Match: claim.Match, effect: handler.effect}, scheme)
 	for _, existing := range route.Rules {
 		// Merge the new rule into an existing rule if the two differ only in their matches. To let DeepEqual ignore the matches, give the new
@@ -74,11 +73,11 @@ func (t *translation) clientIPPolicy(handler target) *framework.Policy {
 	return t.Policy(handler.from, handler.source.Name+"-clients", framework.Map{"clients": clients})
 }
 
-// pathModifier returns the path change for a branch's filter. The modifier is nil if the path is unchanged. The second result is false if
-// no filter can express the change, which happens if a prefix must be replaced in a match by regular expression.
+// pathModifier returns the path change for a branch's filter, or nil if the path is unchanged. The second result is false if no filter can
+// express the change. That happens if the match is a regular expression and a prefix must be replaced.
 func (b branch) pathModifier() (*gatewayv1.HTTPPathModifier, bool) {
-	// b.Path is the path condition of the branch's match. The lower-case b.path belongs to its effect: it is the text that takes the place of
-	// b.oldPrefix, or of the whole path.
+	// Two fields have almost the same name: b.Path is the path that the branch matches, and b.path is the text that replaces b.oldPrefix or
+	// the whole path.
 	kind, matchedPath := b.Path.ToGatewayAPI()
 	replacement := b.path
 	switch {
@@ -140,10 +139,11 @@ func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme strin
 			routeRule.Retry = middleware.retry
 		}
 	}
-	applyHeaderEdits(routeRule.ResponseHeaders, responseHeaderEdits(steps, scheme)) // ResponseHeaders is a method that returns the filter.
+	applyHeaderEdits(routeRule.ResponseHeaders, responseHeaderEdits(steps, scheme)) // The first argument is a method that creates the filter.
 	switch {
 	case !convertible:
 		routeRule.BackendRefs = nil
+		// A router has no field "rewrite". The key is made up, and only gives the finding a position below the router.
 		routerField.Key("rewrite").
 			Differs("the prefix of a regular expression cannot be replaced, so the paths that only a regular expression can match get 500")
 	case redirects:

@@ -12,10 +12,8 @@ import (
 // This file determines which Traefik installation serves an object. It also records how an installation would treat Ingresses that are
 // created later, so that an in-place migration, which keeps the existing Ingress classes, does not expose them by accident.
 //
-// An installation is one deployment of Traefik. install.get returns one of its options by the lower-case key, with the value and the input
-// field that it comes from, and marks the option as converted. install.model is the migration framework's record of the installation. An
-// entry point embeds its installation, so e.model is the same record. An "assumed" installation is missing from the input, and is taken to
-// have the Helm chart's defaults.
+// An installation is one deployment of Traefik, and an entry point is one of its listening ports. The method get returns one of the
+// installation's options by its lower-case key, and marks the option as converted.
 
 // register adds an installation to the migration framework, with the classes, namespaces and labels that its Ingress provider watches.
 func (t *translation) register(install *installation) {
@@ -34,10 +32,10 @@ func (t *translation) register(install *installation) {
 	}
 	// Call scopeOf only for its side effect: it marks the provider's options as converted, even if the input has no Traefik custom resources.
 	install.scopeOf("kubernetescrd")
-	install.model = t.AddInstallation(&framework.Installation{Name: install.name, From: install.from, Scope: scope})
-	// If WhyPrivateByDefault is set, the framework converts the Ingresses instead of serving them in place. RisksInPlace are only warnings.
-	install.model.WhyPrivateByDefault = install.privateDefaultReason()
-	install.model.RisksInPlace = install.misleadingEntryPoints()
+	install.frameworkRecord = t.AddInstallation(&framework.Installation{Name: install.name, From: install.from, Scope: scope})
+	// A class that is private by default cannot be served in place, so the framework converts its Ingresses. RisksInPlace are only warnings.
+	install.frameworkRecord.WhyPrivateByDefault = install.privateDefaultReason()
+	install.frameworkRecord.RisksInPlace = install.misleadingEntryPoints()
 }
 
 // onMainAddress reports whether clients reach the entry point through the main Service of its installation. publicPort is 0 if the entry
@@ -103,9 +101,8 @@ func (in *installation) lacksProvider(provider string) bool {
 	return !slices.Contains(configured, provider) && slices.ContainsFunc(configured, isForKubernetes)
 }
 
-// installationsOfClass returns the installations whose provider accepts an ingress class. Those that are configured for the class come
-// first. class is the object's class, from spec.ingressClassName or else from the annotation. specClass is only the value of
-// spec.ingressClassName.
+// installationsOfClass returns the installations whose provider accepts an object's ingress class. Those that are configured for the class
+// come first. class comes from spec.ingressClassName or else from the annotation. specClass is spec.ingressClassName alone.
 func (t *translation) installationsOfClass(provider, class, specClass string) []*installation {
 	isIngress := provider == "kubernetesingress"
 	var withClass, fallbacks []*installation
@@ -125,7 +122,7 @@ func (t *translation) installationsOfClass(provider, class, specClass string) []
 			}
 		}
 		// A provider that is not limited to a class serves the objects without a class, and those with the class "traefik". It also serves any
-		// Ingress that sets spec.ingressClassName. That last rule does not apply to an assumed installation, whose configuration is unknown.
+		// Ingress that sets spec.ingressClassName. That is not certain for an "assumed" installation, which is missing from the input.
 		takesByClassName := isIngress && specClass != "" && !install.assumed
 		if class == "" || class == "traefik" || takesByClassName {
 			fallbacks = append(fallbacks, install)
@@ -167,11 +164,12 @@ func (t *translation) addGatewayChecks(e *entryPoint) {
 	t.noteDefaultTLSOptions(e)
 	middlewares := e.option("http.middlewares")
 	for _, middleware := range t.resolveMiddlewareNames(e.installation, middlewares.value, middlewares.from) {
-		// A middleware that restricts access becomes a check if it was converted to a policy, or if it makes its routes fail closed because it
-		// could not be converted (ClosesRoutes). That leaves out only an unconverted middleware that the user has accepted as harmless.
+		// A middleware that restricts access is a check if it was converted to a policy. It is also one if it could not be converted, and so
+		// makes its routes fail closed (ClosesRoutes). It is no check if the user has accepted serving the routes without it.
 		isCheck := middleware.restrictsAccess && (middleware.policy != nil || middleware.from.ClosesRoutes())
 		if isCheck || len(middleware.allowedHosts) > 0 {
-			e.model.AddCheck(&framework.Check{From: middleware.from, Policy: middleware.policy, Ports: []int{e.publicPort, e.containerPort}})
+			e.frameworkRecord.AddCheck(
+				&framework.Check{From: middleware.from, Policy: middleware.policy, Ports: []int{e.publicPort, e.containerPort}})
 		}
 	}
 }
@@ -184,10 +182,11 @@ func (t *translation) noteDefaultTLSOptions(e *entryPoint) {
 		return
 	}
 	for _, option := range t.tlsOptionsFor(e, "", nil) { // without a host or routers, this yields the default options
-		e.model.Defaults = append(e.model.Defaults, option)
+		e.frameworkRecord.Defaults = append(e.frameworkRecord.Defaults, option)
 		// Peek returns the raw value. Any clientAuth section counts, unless it turns client certificates off.
 		if option.Get("clientAuth").Exists() && option.Get("clientAuth.clientAuthType").Peek() != "NoClientCert" {
-			e.model.WhyPrivateByDefault = "its default TLS options ask for client certificates, and headgate would serve a new Ingress without them"
+			e.frameworkRecord.WhyPrivateByDefault =
+				"its default TLS options ask for client certificates, and headgate would serve a new Ingress without them"
 		}
 	}
 }

@@ -14,9 +14,8 @@ import (
 // This file converts the services of a Traefik router into the backends of a Gateway API rule. For example, a TraefikService with the
 // weights 3 and 1 becomes two backendRefs with the weights 750 and 250.
 //
-// A framework.Field is one field of an input manifest, and the migration report lists the fields that were never read. Peek returns a
-// field's raw JSON value without counting as a read. Note adds a remark to the report, and Differs reports a change in behaviour.
-// A scope is the Traefik installation and the namespace in which references are resolved.
+// A framework.Field is one field of an input manifest. The migration report lists the fields that were never read, and Peek returns a raw
+// value without counting as a read. Note adds a remark to the report, and Differs reports a change in behaviour.
 
 // service is the converted destination of a Traefik router: its backends, with nested TraefikServices flattened.
 type service struct {
@@ -25,8 +24,8 @@ type service struct {
 	shares  []float64
 	mirrors []gatewayv1.HTTPRouteFilter
 	session *gatewayv1.SessionPersistence
-	// steps are the service's converted middlewares. There is also a step for each TraefikService and ServersTransport in use, so that
-	// findings about these objects apply to the rule.
+	// steps are the service's converted middlewares. Each TraefikService and ServersTransport in use adds a step too, which links the rule to
+	// that object. If the object cannot be converted, the rule then fails closed.
 	steps []*step
 	// h2cBackends are the backends that speak HTTP/2 without TLS.
 	h2cBackends []servicePort
@@ -39,12 +38,11 @@ type servicePort struct {
 	port int
 }
 
-// readServices flattens a list of weighted services into one. depth is the nesting level of TraefikServices.
+// readServices flattens a list of weighted services into one. s names the Traefik installation and the namespace in which references are
+// resolved. depth is the nesting level of TraefikServices.
 func (t *translation) readServices(s scope, items []framework.Field, depth int) *service {
 	combined := &service{}
 	total := 0.0
-	// The backends of a member divide the member's part of the traffic among themselves. For example, the members have the weights 3 and 1,
-	// and the first has two equal backends. Each of these gets the share 0.75 * 0.5 = 0.375.
 	weight := func(ref framework.Field) float64 {
 		if !ref.Get("weight").Exists() {
 			return 1
@@ -56,6 +54,8 @@ func (t *translation) readServices(s scope, items []framework.Field, depth int) 
 	}
 	for _, ref := range items {
 		member := t.readService(s, ref, depth)
+		// A member's backends divide its part of the traffic among themselves. For example, two members have the weights 3 and 1, and the first
+		// has two equal backends. Each of these gets the share 0.5 * 3/4 = 0.375.
 		for _, share := range member.shares {
 			combined.shares = append(combined.shares, share*weight(ref)/max(1, total)) // max avoids a division by zero
 		}
@@ -121,8 +121,8 @@ func (t *translation) readKubernetesService(s scope, ref framework.Field, namesp
 			o.Annotation(key).MarkConverted() // Mark them as read: Traefik applies a Service's annotations only to Ingresses.
 		}
 	}
-	// Report any strategy other than round robin, which Traefik calls "wrr" or "RoundRobin". The arguments of Contains are in the right order:
-	// it looks for the strategy in the list of these two names. That also accepts a missing strategy, because every string contains "".
+	// Report any strategy other than round robin. This call of Contains is true for Traefik's two names of it, "wrr" and "RoundRobin", and
+	// also for a missing strategy, which is "".
 	if strategy := ref.Get("strategy"); !strings.Contains("wrr RoundRobin", strategy.Text()) {
 		strategy.Differs("endpoints take turns; choose another way with the annotation headgate.io/load-balance of the Service")
 	}
@@ -187,8 +187,10 @@ func (t *translation) readIngressBackend(in *installation, namespace string, ref
 	}
 	port := t.Port(namespace, key.Name, portField)
 	result := &service{backends: []gatewayv1.HTTPBackendRef{t.Backend(namespace, key.Name, port)}}
+	// serviceAnnotation returns one of Traefik's annotations on the Service. Traefik ignores the same annotation on the Ingress, so that one
+	// is only marked as read.
 	serviceAnnotation := func(name string) framework.Field {
-		annotation(ref.Object(), name).MarkConverted() // Traefik ignores the annotation on the Ingress itself, so only mark it as read there.
+		annotation(ref.Object(), name).MarkConverted()
 		if o := t.Find("Service", namespace, key.Name); o != nil {
 			return annotation(o, name)
 		}
@@ -246,11 +248,11 @@ func (t *translation) convertTransport(
 			from: passHost, requestHeaders: []header{{"Host", cmp.Or(externalName, key.Name+"."+key.Namespace+".svc")}},
 		})
 	}
-	// transport is the spec of the ServersTransport, the Traefik object with the settings for backend connections. It starts as an absent
-	// field, which is obtained by looking up a key that never exists. Every field below an absent field is absent too.
+	// transport will be the spec of the ServersTransport, which is Traefik's object with the settings for backend connections. Without one, it
+	// is an absent field, below which every field is absent too. Looking up the made-up key "none" gives such a field.
 	transport := schemeField.Key("none")
-	// s.get reads Traefik's static configuration. If the input lacks that configuration (s.assumed), assume that Traefik does not verify the
-	// certificates of backends.
+	// s.get reads Traefik's static configuration. s.assumed means that the input lacks this configuration. In that case, assume that Traefik
+	// does not verify the certificates of backends.
 	skipsVerification := s.get("serverstransport.insecureskipverify").isTrue() || s.assumed
 	if name := transportField.Text(); name != "" {
 		if o := t.resolveObject(s, "ServersTransport", name, "", transportField); o != nil {

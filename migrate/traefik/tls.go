@@ -18,9 +18,8 @@ import (
 // This file converts Traefik's certificates, TLS options and ACME resolvers. On an input field, FailClosed makes the routes that depend
 // on it reject all requests, while Differs and Note only add a finding to the migration report.
 //
-// An installation is one deployment of Traefik, and a scope adds the namespace in which references are resolved. in.get and e.option
-// read Traefik's static configuration, for the installation or for one entry point. Each returns the value, and the input field that
-// it came from. t.Values lists the Helm values, and t.RequestSetting writes a key of the generated headgate.yaml.
+// An installation is one deployment of Traefik, and an entry point is one of its listening ports. in.get and e.option read their options
+// from Traefik's static configuration. An option has a value, and the input field that it came from.
 
 // routerTLS holds the TLS settings of one router.
 type routerTLS struct {
@@ -37,6 +36,7 @@ type certificate struct {
 	hosts  []string
 }
 
+// readTLS reads the section spec.tls of an IngressRoute. s names the Traefik installation and the namespace of the IngressRoute.
 func (t *translation) readTLS(s scope, f framework.Field) *routerTLS {
 	tls := &routerTLS{resolver: f.Get("certResolver").Text(), passthrough: f.Get("passthrough").Bool()}
 	if name := f.Get("secretName").Text(); name != "" {
@@ -93,8 +93,7 @@ func (t *translation) findTLSOption(s scope, name, namespace string, refField fr
 }
 
 // tlsOptionsFor returns all sets of TLS options that may apply to a host with the given routers. A router uses the options that it names,
-// or else those of the entry point. If the routers of one host disagree, Traefik falls back to its default options. So the result also has
-// the defaults, unless all routers use the same named options.
+// or else those of the entry point, or else Traefik's default options.
 func (t *translation) tlsOptionsFor(e *entryPoint, host string, routers []*router) (options []framework.Field) {
 	var entryPointOption framework.Field
 	if optionsRef := e.option("http.tls.options"); optionsRef.value != "" && optionsRef.value != "default" {
@@ -106,8 +105,7 @@ func (t *translation) tlsOptionsFor(e *entryPoint, host string, routers []*route
 		if r.tls != nil && r.tls.option.Exists() {
 			option = r.tls.option
 		}
-		// The defaults may apply in two cases: neither the router nor the entry point names any options, or the router has a TLS section of its
-		// own that names none.
+		// A router with a TLS section that names no options may get the defaults, even if the entry point names some options. So include both.
 		ownTLSWithoutOptions := r.tls != nil && !r.tls.option.Exists()
 		if ownTLSWithoutOptions || !option.Exists() {
 			usesDefault = true
@@ -120,6 +118,7 @@ func (t *translation) tlsOptionsFor(e *entryPoint, host string, routers []*route
 	if len(routers) == 0 && entryPointOption.Exists() {
 		options = append(options, entryPointOption)
 	}
+	// Traefik also falls back to the defaults if the routers of one host name different options.
 	if usesDefault || len(routers) == 0 || len(options) != 1 {
 		options = append(options, t.defaultSpecs(e.installation, "TLSOption", "tlsOptions", "tls.options")...)
 	}
@@ -176,9 +175,10 @@ func routersForHost(routers []*router, host string) []*router {
 	return slices.DeleteFunc(slices.Clone(routers), func(r *router) bool { return !slices.ContainsFunc(r.matches, isForHost) })
 }
 
-// readDefaultTLSStore reads Traefik's TLSStore named "default". Its default certificate goes to the generated Gateway that gatewayLabel
-// identifies. Its other certificates are added to t.certificates, where secretFor can find them for any host. secretFor cannot match a
-// certificate whose DNS names are unknown, so the result lists the store's entries for those.
+// readDefaultTLSStore reads Traefik's TLSStore named "default". The store's default certificate goes to the generated Gateway that
+// gatewayLabel identifies. Its other certificates are added to t.certificates, where secretFor looks them up by their DNS names.
+//
+// If the input lacks a certificate's Secret, its DNS names may be unknown, so that it is never used. The result lists these certificates.
 func (t *translation) readDefaultTLSStore(in *installation, gatewayLabel string) (certsWithoutNames []framework.Field) {
 	const notInFiles = "" // stores are not looked up in configuration files
 	for _, store := range t.defaultSpecs(in, "TLSStore", "tlsStore", notInFiles) {
@@ -198,8 +198,8 @@ func (t *translation) readDefaultTLSStore(in *installation, gatewayLabel string)
 	return certsWithoutNames
 }
 
-// configureListenerTLS applies a host's TLS options to its listener, and chooses a certificate Secret or ACME. It returns the input
-// fields that affect the handshake, so that findings about them apply to the host's routes.
+// configureListenerTLS applies a host's TLS options to its listener, and chooses a certificate Secret or ACME. It returns the input fields
+// that affect the handshake. If one of them cannot be converted, the host's routes must fail closed.
 func (t *translation) configureListenerTLS(
 	listener *framework.Listener, e *entryPoint, host string, routers []*router,
 ) (affectingFields []framework.Field) {
@@ -273,7 +273,7 @@ func (t *translation) applyMinTLSVersion() {
 		if t.allowsOlderTLS {
 			version.Differs("TLS 1.2 is offered, too; tls.protocols of headgate.yaml holds for all hosts")
 		} else {
-			t.RequestSetting(version, "tls.protocols", "TLSv1.3")
+			t.RequestSetting(version, "tls.protocols", "TLSv1.3") // writes this key of the generated headgate.yaml
 		}
 	}
 }
@@ -323,7 +323,7 @@ func (t *translation) convertClientAuth(listener *framework.Listener, spec frame
 			gatewayv1.ObjectReference{Kind: "Secret", Name: gatewayv1.ObjectName(name)})
 	}
 	g := t.Gateway(listener.Gateway)
-	g.Namespace = namespace
+	g.Namespace = namespace // The references to the CA Secrets have no namespace, so the Gateway must be in that of the Secrets.
 	g.Spec.TLS = &gatewayv1.GatewayTLSConfig{Frontend: &gatewayv1.FrontendTLSConfig{Default: gatewayv1.TLSConfig{Validation: validation}}}
 }
 

@@ -190,7 +190,7 @@ func convert(c *framework.Conversion) {
 		t.adaptGatewayRoute(r)
 	}
 	for _, g := range c.Gateways() {
-		in := t.gatewayAPIInstallation().model // the framework's record of the installation
+		in := t.gatewayAPIInstallation().frameworkRecord
 		in.Gateways = append(in.Gateways, g)
 	}
 	// Turn the other objects into routers on entry points (listening ports), and then convert each entry point.

@@ -12,9 +12,8 @@ type tier struct {
 	stages []stage
 }
 
-// A stage is a set of jobs that may run at the same time. A job runs one package's tests or one make command.
-// All test binaries of a stage are built before its first job starts. A job's fields run and skip are the patterns for go test's flags
-// -run and -skip.
+// A stage is a set of jobs that may run at the same time. A job runs one package's tests or one make command. All test binaries of a stage
+// are built before its first job starts.
 type stage struct {
 	name string
 	// parallel is the number of jobs that run at a time.
@@ -66,11 +65,10 @@ func plan(packages testPackages) []tier {
 	}
 }
 
-// checkTier returns a tier of cheap checks that start no server. The tier "check-tree" has no unitTests. CI uses it, because CI runs `make
-// test` next anyway.
+// checkTier returns a tier of cheap checks that start no server, together with the jobs in unitTests. CI uses the tier "check-tree", which
+// has no unit tests, because it runs `make test` next anyway.
 func checkTier(name string, packages testPackages, unitTests []job) tier {
 	linters := makeJobs("go-lint", "web-lint", "lua-lint", "shell-lint")
-	// The first argument of below is a folder. Any further arguments list packages to exclude.
 	checks := withoutIntegrationTests(testJobs(packages.below("test/check")...))
 	return tier{name: name, stages: []stage{
 		// This check runs first and alone, because it rewrites files that the other jobs read.
@@ -81,6 +79,7 @@ func checkTier(name string, packages testPackages, unitTests []job) tier {
 
 // basicTier returns the tier of `make test`.
 func basicTier(packages testPackages) tier {
+	// below returns the packages in the folder that its first argument names, except those that the further arguments list.
 	helperPackages := append(packages.below("test/kit", kernelUnitTests, kitWithServers), "test/tiers")
 	allPackages := slices.Concat(packages.below("test/e2e"), helperPackages, packages.unitTestPackages())
 	jobs := withoutIntegrationTests(testJobs(allPackages...))
@@ -98,9 +97,10 @@ func integrationTier(packages testPackages) tier {
 		// longSuites take the longest, so they start first.
 		longSuites = "test/e2e/protection test/integration/hostile test/integration/dashboard test/integration/balancing"
 	)
-	// Leave out the suites that get special jobs below.
+	// Take all of test/integration, except the suites that get special jobs below. A job's fields skip and run are go test's -skip and -run.
 	suites := testJobs(packages.below("test/integration", conformance, hostile, racedSuites)...)
 	suites = append(suites, job{pkg: hostile, skip: largestSiteTest})
+	// Add the tests whose names end in "_Integration", from the packages of the other tiers.
 	for _, pkg := range packages.withIntegrationTests {
 		suites = append(suites, job{pkg: pkg, run: integrationTests})
 	}

@@ -36,7 +36,7 @@ func (r *runner) runStage(ctx context.Context, s stage) ([]result, error) {
 	if err := os.MkdirAll(filepath.Join(r.root, r.logs), 0o755); err != nil {
 		return nil, err
 	}
-	// Move the cached test binaries into a private folder for the duration of the stage.
+	// Reuse the test binaries of the last run, to save linking them. They are moved into a private folder, so that runs can overlap.
 	binaries, err := takeBinaries(r.cache, s.jobs)
 	if err != nil {
 		return nil, err
@@ -51,7 +51,7 @@ func (r *runner) runStage(ctx context.Context, s stage) ([]result, error) {
 		switch {
 		case j.pkg == "": // a make command
 			results[i] = r.runCommand(j, r.command(ctx, "make", strings.Fields(j.makeArguments)...))
-		case compileFailures[j.String()].failed(): // A job that has compiled is not in the map, and the zero result has not failed.
+		case compileFailures[j.String()].failed(): // false for a job that has compiled, because it is not in the map
 			results[i] = compileFailures[j.String()]
 		default:
 			results[i] = r.runTests(ctx, j, binaries.pathFor(j), j.fileName())

@@ -9,9 +9,11 @@ import (
 	"headgate/vip/conntrack"
 )
 
+// A binding is an entry of session affinity: it ties a client IP to one backend of a service.
+
 const (
-	// A binding is an entry of session affinity: it ties a client IP to one backend of a service. Bindings are polled every
-	// bindingPollInterval. If a poll is slow, the pause grows to pollPauseFactor times its duration, to limit the CPU load.
+	// Bindings are polled every bindingPollInterval. If a poll is slow, the pause grows to pollPauseFactor times its duration, to limit the
+	// CPU load.
 	bindingPollInterval = time.Second
 	pollPauseFactor     = 20
 	// maxPendingBindings limits the bindings from other hosts that are waiting to be written to the kernel.
@@ -63,27 +65,26 @@ func (c *Replicator) copyBindings(ctx context.Context) {
 	}
 }
 
-// changedBindings encodes the bindings that must be sent, and returns all bindings as the other hosts will then know them. bindings are
-// those in the kernel, and received are those that other hosts have sent in this round. A binding is sent if it is new, if it has a new
-// backend, or if client activity has extended its lifetime by more than a tenth.
-//
-// On an address that all hosts serve at once (IsSpread), a binding that has just been received is not sent back. Otherwise the hosts
-// would keep renewing each other's copies, and the binding would never expire.
-func (c *Replicator) changedBindings(bindings []conntrack.Flow, received map[conntrack.Key]netip.AddrPort,
+// changedBindings compares the kernel's bindings with previouslySent, which is what the other hosts know. It returns the records to send,
+// and what the other hosts will know afterwards. A binding is sent if it is new, if it has a new backend, or if client activity has
+// extended its lifetime by more than a tenth. received holds the bindings that other hosts have sent in this round.
+func (c *Replicator) changedBindings(inKernel []conntrack.Flow, received map[conntrack.Key]netip.AddrPort,
 	previouslySent map[conntrack.Key]sentBinding, now time.Time,
 ) (records []byte, sent map[conntrack.Key]sentBinding) {
-	sent = make(map[conntrack.Key]sentBinding, len(bindings))
-	for _, b := range bindings {
+	sent = make(map[conntrack.Key]sentBinding, len(inKernel))
+	for _, b := range inKernel {
 		known := previouslySent[b.Key] // what the other hosts know; the zero value for a new binding
 		remaining := time.Duration(b.TimeoutSeconds) * time.Second
 		current := sentBinding{peer: b.Backend, expires: now.Add(remaining)}
-		// If the client has been idle, the binding expires when the other hosts expect it to. A clearly later expiry means that it was extended.
+		// For example, the other hosts expect the binding to expire in 60 s. If the kernel says 600 s, the client has been active since.
 		tolerance := remaining/10 + 2*time.Second // the 2 s allow for rounding
 		wasExtended := known.expires.Sub(now) < remaining-tolerance
 		receivedPeer, wasReceived := received[b.Key]
 		switch {
 		case wasReceived && receivedPeer == b.Backend && c.IsSpread(b.Service.Addr()):
-			known = current // Record the binding as known, without sending it.
+			// All hosts serve this address, and another one has just sent the binding. Do not send it back, or the hosts would keep renewing each
+			// other's copies, and the binding would never expire.
+			known = current
 		case known.peer != b.Backend || wasExtended:
 			known = current
 			records = appendRecord(records, opBind, b)

@@ -65,9 +65,7 @@ func (c *Replicator) memberAt(remote net.Addr) string {
 	return ""
 }
 
-// receiveRecords applies the records from one host until the connection fails. Each record has an operation, such as "add this flow". The
-// function acknowledges each keepalive (opPing) and each end of a full list of flows (opEnd). While other records arrive, it also
-// acknowledges one of them per pingInterval, so that the sender knows that the connection is alive.
+// receiveRecords applies the records from one host until the connection fails. Each record has an operation, such as "add this flow".
 func (c *Replicator) receiveRecords(ctx context.Context, tcpConn net.Conn, host string) error {
 	stop := context.AfterFunc(ctx, func() { _ = tcpConn.Close() })
 	defer stop()
@@ -98,6 +96,8 @@ func (c *Replicator) receiveRecords(ctx context.Context, tcpConn net.Conn, host 
 				c.Log.Warn("the kernel refused the copy of a connection; further ones are only counted", "peer", host, "err", err)
 			}
 		}
+		// Acknowledge each keepalive (opPing) and each end of a full list of flows (opEnd). While other records keep arriving, acknowledge one of
+		// them per pingInterval, so that the sender knows that the connection is alive.
 		ackIsDue := op == opPing || op == opEnd || time.Since(lastAck) >= pingInterval
 		if !ackIsDue {
 			continue
@@ -165,7 +165,7 @@ func (r *receiver) applyRecord(op byte, f conntrack.Flow) error {
 		}
 	case opEnd:
 		// The snapshot is complete, so a local flow that it did not list has ended. Delete such a flow if the sender owned its address at the
-		// start of the snapshot, and still does. Keep the flows that cannot move between hosts, because a snapshot never lists them.
+		// start of the snapshot, and still does. A snapshot never lists the flows that cannot move between hosts, so those must stay.
 		covered := r.snapshotAddresses
 		listed := r.snapshotFlows
 		r.snapshotAddresses, r.snapshotFlows = nil, nil

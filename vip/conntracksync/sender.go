@@ -33,15 +33,16 @@ const (
 	settleDelay = time.Second
 )
 
-// sender watches the local conntrack table, and sends the other hosts copies of the flows that they need for a failover. This file
-// handles addresses that have one owner. Addresses that all hosts serve at once (IsSpread) are passed on to spread.go. A sender is used
-// by a single goroutine.
+// sender watches the local conntrack table, and sends the other hosts copies of its flows. A flow is the conntrack entry of a connection
+// that the kernel forwards to a pod. After a failover, the copy makes the next owner of the address send the connection's packets to the
+// same pod.
 //
-// A flow is the conntrack entry of a connection that the kernel forwards to a pod. With a copy of it, the next owner of the address
-// sends the connection's packets to the same pod. Each such flow has the bit conntrack.Mark, and until its first FIN also the bit
-// conntrack.Active. The sender writes records to a link (connection) to each other host:
+// The sender writes records to a link (connection) to each other host:
 //   - opPut adds or renews a copy, and opDelete removes it.
 //   - A snapshot is one opCover for each address that it covers, an opPut for each flow of those addresses, and opEnd.
+//
+// This file handles the addresses that have one owner, and spread.go those that all hosts serve at once (IsSpread). A sender is used by a
+// single goroutine.
 type sender struct {
 	*Replicator // has the links, the channels that wake run, and Edge, which knows the owner of each address
 	table       *conntrack.Table
@@ -52,7 +53,7 @@ type sender struct {
 
 	sweepAt, snapshotAt time.Time // when the next sweep and the next snapshot are due
 	secondPurgeAt       time.Time // when purgeIfDue (spread.go) deletes closed connections a second time; zero if not scheduled
-	// listInactive makes the next sweep also list the flows without the mark conntrack.Active, such as half-closed connections. It is set
+	// A sweep normally lists only the flows that have seen no FIN. listInactive makes the next sweep list half-closed flows too. It is set
 	// when such flows may not have been sent.
 	listInactive bool
 }
@@ -127,10 +128,10 @@ func (s *sender) awaitEvents(ctx context.Context, idle <-chan struct{}, eventsRe
 	}
 }
 
-// shouldReplicate reports whether this host is responsible for the flow's address, and another host could take the flow over.
+// shouldReplicate reports whether this host forwards the flow's address, and another host could take the flow over.
 func (s *sender) shouldReplicate(f conntrack.Flow) bool {
-	_, isLocal := s.Edge.Owner(f.Service.Addr()) // true for the owner, and for a moment also for the previous owner after a planned move
-	return isLocal && f.Movable()
+	_, isForwardedHere := s.Edge.Owner(f.Service.Addr()) // true for the owner, and briefly for the previous owner after a planned move
+	return isForwardedHere && f.Movable()
 }
 
 // processEvents handles the waiting events, and sends the pending flows that are due by now+lookahead. It returns true if there were
@@ -142,7 +143,7 @@ func (s *sender) processEvents(lookahead time.Duration) (busy bool) {
 		s.handleEvent(c, f, now)
 	})
 	if err != nil {
-		// Events were lost, so schedule an early sweep.
+		// Events were lost, so count that for the status, and schedule an early sweep.
 		s.overruns.Add(1)
 		s.listInactive = true
 		if soon := now.Add(settleDelay); soon.Before(s.sweepAt) {
@@ -206,11 +207,10 @@ func (s *sender) queueCopy(f conntrack.Flow, now time.Time) {
 		return
 	}
 	// While a TCP connection has unacknowledged data, the kernel gives its entry a timeout of only five minutes. That is common for a busy
-	// connection. Once the data is acknowledged, the entry gets its long timeout back, and the connection may then be idle for hours. The copy
-	// must last as long, so its timeout is raised to at least a day. The threshold is four minutes, because the five minutes have already
-	// begun to count down.
+	// connection. Once the data is acknowledged, the entry gets its long timeout back, and the connection may be idle for hours. The copy must
+	// last as long, so raise its timeout to at least a day.
 	const day = 24 * 60 * 60
-	const nearlyFiveMinutes = 4 * 60
+	const nearlyFiveMinutes = 4 * 60 // The five minutes have already begun to count down.
 	if f.Protocol == unix.IPPROTO_TCP && f.State == conntrack.Established && f.TimeoutSeconds > nearlyFiveMinutes {
 		f.TimeoutSeconds = max(f.TimeoutSeconds, day)
 	}
@@ -249,12 +249,12 @@ func (s *sender) sweepIfDue(now time.Time) {
 		return
 	}
 	s.sweepAt = now.Add(sweepInterval)
-	// Find the addresses that this host is responsible for. A snapshot begins with one opCover record for each.
-	isLocal := map[netip.Addr]bool{}
+	// Find the addresses that this host forwards. A snapshot begins with one opCover record for each.
+	isForwardedHere := map[netip.Addr]bool{}
 	singleOwnerAddresses := slices.DeleteFunc(s.Edge.Addresses(), s.IsSpread)
 	for _, a := range singleOwnerAddresses {
-		_, isLocal[a] = s.Edge.Owner(a)
-		if isLocal[a] && isSnapshot {
+		_, isForwardedHere[a] = s.Edge.Owner(a)
+		if isForwardedHere[a] && isSnapshot {
 			s.records = appendRecord(s.records, opCover, conntrack.Flow{Key: conntrack.Key{Service: netip.AddrPortFrom(a, 0)}})
 		}
 	}
@@ -265,7 +265,7 @@ func (s *sender) sweepIfDue(now time.Time) {
 		s.resendBindings.Store(true)
 		s.snapshotAt = now.Add(snapshotInterval)
 	}
-	if err := errors.Join(s.sweep(isLocal, now), s.sweepSpread(newLinks, now)); err != nil {
+	if err := errors.Join(s.sweep(isForwardedHere, now), s.sweepSpread(newLinks, now)); err != nil {
 		s.Log.Error("connections are not copied completely", "err", err)
 		// An incomplete snapshot would make the receivers delete live flows. Discard it, and try again at the next sweep.
 		s.records = nil
@@ -281,11 +281,12 @@ func (s *sender) sweepIfDue(now time.Time) {
 	s.broadcast()
 }
 
-// sweep sends the flows whose copies are missing or about to expire, and deletes the copies of flows that have ended. isLocal says for each
-// address whether this host is responsible for it.
-func (s *sender) sweep(isLocal map[netip.Addr]bool, now time.Time) error {
+// sweep sends the flows whose copies are missing or about to expire, and deletes the copies of flows that have ended. isForwardedHere says
+// for each address whether this host forwards its flows.
+func (s *sender) sweep(isForwardedHere map[netip.Addr]bool, now time.Time) error {
 	// s.copyExpiry is built again, from the flows that are still open.
 	previousExpiry := s.copyExpiry
+	// Each flow that headgate forwards has the bit Mark. Until its first FIN, it also has the bit Active.
 	mark := conntrack.Mark | conntrack.Active
 	if s.listInactive {
 		mark = conntrack.Mark
@@ -293,12 +294,12 @@ func (s *sender) sweep(isLocal map[netip.Addr]bool, now time.Time) error {
 	s.copyExpiry = make(map[conntrack.Key]time.Time, len(previousExpiry))
 	s.listInactive = false
 	// Skip the listing if this host has no address. Even an empty listing takes 20 ms, because the kernel visits every hash bucket.
-	hasLocalAddress := slices.Contains(slices.Collect(maps.Values(isLocal)), true)
+	hasLocalAddress := slices.Contains(slices.Collect(maps.Values(isForwardedHere)), true)
 	if !hasLocalAddress {
 		return nil
 	}
 	keepOrRenewCopy := func(f conntrack.Flow) {
-		if !f.IsOpen() || !f.Movable() || !isLocal[f.Service.Addr()] {
+		if !f.IsOpen() || !f.Movable() || !isForwardedHere[f.Service.Addr()] {
 			return
 		}
 		// To save traffic, a copy is not renewed at every sweep. It is kept while its remaining time exceeds half of the local entry's remaining
@@ -316,7 +317,7 @@ func (s *sender) sweep(isLocal map[netip.Addr]bool, now time.Time) error {
 	}
 	// Check the flows that were sent earlier, but were not in the listing.
 	for key := range previousExpiry {
-		if _, listed := s.copyExpiry[key]; listed || !isLocal[key.Service.Addr()] {
+		if _, listed := s.copyExpiry[key]; listed || !isForwardedHere[key.Service.Addr()] {
 			continue
 		}
 		// The listing skips flows without the mark Active. Such a flow may still be alive: half closed, or added as a copy by release 0.2.

@@ -14,20 +14,16 @@ import (
 
 // This file replicates the flows of "spread" addresses, which all hosts serve at once through ECMP routing. Routers may send the client's
 // packets to one host and the pod's replies to another, and both hosts must apply the same NAT. So each host needs a conntrack entry for
-// the flow. The entries that a host creates for another host's flow are called copies.
+// the flow. The life of a TCP connection looks like this:
 //
-// All entries of a flow expire at the same time. A host that sees packets renews the entries on all hosts before they expire.
+//  1. Host A sees the connection open, and sends the record opPut to the hosts B and C. Each creates an entry, which is called a copy.
+//  2. All three entries expire at the same time. A host that sees packets renews them all, with another opPut.
+//  3. At the first FIN or reset, the flow's "home" takes it over. That is the host that allocates its NAT source port (HomeOfPort). The
+//     home gets opFIN, or opClosed if the connection has ended. The other hosts get opDelete, and forward any remaining packets to the
+//     home. So the home never reuses a port that another host still translates.
 //
-// Each flow has a "home": the host that allocates its NAT source port (HomeOfPort). At the first FIN or reset, the home takes the flow
-// over. The other hosts delete their entries, and forward the remaining packets to the home. So the home never reuses a port that another
-// host still translates.
-//
-// The hosts exchange records, each of which is a flow with an operation:
-//   - opPut adds or renews a copy, and opDelete removes it.
-//   - opFIN tells the home about a FIN, and opClosed tells it that the connection has ended.
-//
-// The Replicator holds this host's replication state. The sender is its goroutine that watches the local conntrack table. It reacts to the
-// kernel's events, and also "sweeps" the table periodically, by listing all flows. A link is the connection to one other host.
+// The sender is the goroutine that watches the local conntrack table. It reacts to the kernel's events, and also "sweeps" the table
+// periodically, by listing all flows.
 
 const (
 	// spreadLifetime is the timeout of a TCP connection's entries. They are renewed after half of it, so a connection may be idle for a day.
@@ -144,7 +140,7 @@ func (c *Replicator) applySpreadRecord(table *conntrack.Table, op byte, f conntr
 // worthCopying selects established TCP connections and long-lived UDP flows. Short UDP exchanges, such as DNS queries, need no copies:
 // their replies reach the right host through the tunnel between the hosts.
 func worthCopying(f conntrack.Flow) bool {
-	if !f.Movable() { // No other host could take over this flow.
+	if !f.Movable() { // The pod does not reply to the service's address, so no other host could take over the flow.
 		return false
 	}
 	longLivedUDP := f.Protocol == unix.IPPROTO_UDP && f.Assured
@@ -154,18 +150,18 @@ func worthCopying(f conntrack.Flow) bool {
 // handleSpreadEvent reacts to an event of the local conntrack table. A new flow waits in s.pending for minAge before it is sent, so that
 // very short connections are never sent.
 func (s *sender) handleSpreadEvent(change conntrack.Change, f conntrack.Flow, now time.Time) {
-	e, copied := s.spreadFlows.find(f) // copied is true if this host has sent or received the flow
+	e, isReplicated := s.spreadFlows.find(f) // true if this host has sent or received the flow
 	switch change {
 	case conntrack.Opened:
 		// Send the flow unless the other hosts already have it. A registry entry does not prove that, because it may describe an earlier
 		// connection with the same ports. For TCP, such an old entry is marked as closing. UDP has no such mark, so a UDP flow is always sent.
-		othersHaveIt := copied && !e.closing && f.Protocol != unix.IPPROTO_UDP
+		othersHaveIt := isReplicated && !e.closing && f.Protocol != unix.IPPROTO_UDP
 		if worthCopying(f) && !othersHaveIt {
 			s.pending[f.Key] = pendingFlow{f, now.Add(minAge)}
 		}
 	case conntrack.HalfClosed, conntrack.Closed:
 		delete(s.pending, f.Key)
-		if copied {
+		if isReplicated {
 			s.handOverToHome(f, now)
 		}
 	case conntrack.Destroyed:
@@ -194,7 +190,7 @@ func (s *sender) handOverToHome(f conntrack.Flow, now time.Time) {
 	}
 	s.broadcast() // Send the queued records first, because a copy of this flow may be among them.
 	handedOver := false
-	s.eachLink(func(l *link) {
+	s.eachLink(func(l *link) { // A link is the connection to one other host.
 		if l.host == home && l.status().InSync { // The home is connected, and has acknowledged this host's flows.
 			handedOver = true
 			l.send(appendRecord(nil, op, f))
@@ -305,8 +301,9 @@ func (s *sender) renewSpread(f conntrack.Flow, now time.Time) bool {
 // isUnusedCopyFromBeforeRestart reports whether a flow that is not in the registry is another host's flow, of which this host has seen no
 // packet. Such copies stay in the kernel when this process restarts with an empty registry.
 //
-// The timeout reveals them. An unused copy still counts down from spreadLifetime, whereas the first packet would have replaced that with
-// one of the kernel's own timeouts, such as unacknowledgedTimeout. A flow whose home is this host is never treated as such a copy.
+// The timeout reveals them. An unused copy still counts down from the 48 hours of spreadLifetime. The first packet would have replaced that
+// with one of the kernel's own timeouts, such as the five minutes of unacknowledgedTimeout. A flow whose home is this host is never treated
+// as such a copy.
 func (s *sender) isUnusedCopyFromBeforeRestart(f conntrack.Flow) bool {
 	hasTimeoutOfCopy := timeoutOf(f) > unacknowledgedTimeout && timeoutOf(f) <= spreadLifetime
 	return hasTimeoutOfCopy && s.HomeOfPort(f.Source.Port()) != s.Host

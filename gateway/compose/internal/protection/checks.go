@@ -8,20 +8,20 @@ import (
 	"headgate/gateway/model"
 )
 
-// A check is a piece of access control. The checks of a route are summarized in a string, model.Route.Checks. It has one entry for each
-// policy with a check, and each such entry ends with ";". The last entry is a hash that stands for the object's own annotations or filters.
-// It has no ";", unless the object is an Ingress that adds only deny-lists. A typical string is:
+// The access checks of a route are summarized in a string, model.Route.Checks. For example:
 //
 //	infra/blocklist for most;shop/login;shop/1f3a…
 //
-// The suffix of an entry gives its strength, by saying for whom the route stays open. From the weakest to the strongest:
+// This route has a deny-list from the policy infra/blocklist, and a login from the policy shop/login. Each policy with a check adds such an
+// entry, which ends with ";". The last entry is a hash of the checks in the object's own annotations or filters. It has no ";", unless the
+// object is an Ingress that adds only deny-lists.
 //
+// The suffix of an entry says for whom the route stays open, and so gives the entry's strength. From the weakest to the strongest:
+//
+//   - A route without any entry has the strength claim.Unchecked.
 //   - " for all" marks rate limits (claim.Limits).
 //   - " for most" marks deny-lists (claim.Bans).
 //   - An entry without a suffix admits only selected clients, as a login does (claim.Selects).
-//
-// So the example has a deny-list from the policy infra/blocklist, a login from the policy shop/login, and the object's own checks. A route
-// without any entry has the strength claim.Unchecked, which is the weakest of all.
 //
 // Equal strings mean equal checks. The strings never leave the daemon.
 const (
@@ -89,14 +89,13 @@ type Baseline struct {
 	Policies []edgepolicy.Default
 }
 
-// Weaker reports whether route has weaker access control than other, which is in the same namespace. The baseline applies to both routes,
-// so it cannot make up for a login or an IP list that only the other route has. For example, if the baseline has an IP allow-list, both
-// routes have the strength Selects. Yet route is weaker if only other has a login.
+// Weaker reports whether route has weaker access control than other, which is in the same namespace.
 func (b Baseline) Weaker(route, other *model.Route) bool {
 	if StrengthOf(route.Checks) < StrengthOf(other.Checks) {
 		return true
 	}
-	// Compare again without the baseline. A missing rate limit alone does not count here.
+	// Compare again without the baseline, which both routes have. For example, with an IP allow-list in the baseline, both have the strength
+	// Selects. Yet route is weaker if only other has a login. A missing rate limit alone does not count here.
 	wanted := StrengthOf(b.ownChecks(other))
 	return wanted > claim.Limits && StrengthOf(b.ownChecks(route)) < wanted
 }

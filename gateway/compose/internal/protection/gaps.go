@@ -23,15 +23,10 @@ import (
 // A gap is closed by giving the served route a model.Closing, which is a match for the requests that the route must reject.
 //
 // A Rule is a route with two added comparisons: a.overlaps(b) if some request may match both, and a.covers(b) if a matches every request
-// that b matches. Two special kinds of routes occur:
-//
-//   - A rule that splits its traffic between backends has one route for each backend, called a variant. Its variants follow each
-//     other, and have the same match. Variant.ContinuesRule is true for all but the first.
-//   - A placeholder (Match.Vague) stands in for a rule whose match is invalid. It rejects the requests that the rule may have meant.
+// that b matches.
 
-// These constants limit the work for one host. If a limit is exceeded, the routes that may have a gap reject all their requests. These are
-// only withdrawn routes, and routes that may hide a protected rule of their own namespace. So no tenant can close a valid route of another
-// tenant in this way.
+// These constants limit the work for one host. If a limit is exceeded, the routes that may have a gap reject all their requests. No tenant
+// can close another tenant's valid route in this way: a route is closed only if it is withdrawn, or may hide a rule of its own namespace.
 const (
 	maxComparisons   = 1 << 22
 	maxClosingsBytes = 64 << 10 // of one route
@@ -45,8 +40,8 @@ const anyNamespace = ""
 type Hidden struct {
 	// Rules are in matching order.
 	Rules []Rule
-	// EarlierRules would get a request before any of Rules does. For example, if Rules have lost their hostname to another host, and FindGaps
-	// examines a wider host such as *.example.com, these are the winner's rules.
+	// EarlierRules would get a request before any of Rules does. For example, Rules have lost a.example.com to another host, and FindGaps
+	// examines *.example.com. That host gets only the requests that the winner does not match, so EarlierRules are the winner's rules.
 	EarlierRules []Rule
 	// Name and Port, if set, limit the rules to the requests for that hostname and port.
 	Name model.HostName
@@ -86,8 +81,8 @@ const (
 	ByWithdrawn hidingReason = iota
 	// ByConflict means that the rule has lost a conflict against an older object.
 	ByConflict
-	// ByRightfulWinner is like ByConflict, but the winner may keep the requests. That is the case if its match is identical, or if its
-	// listener verifies client certificates.
+	// ByRightfulWinner is like ByConflict, but the winner may keep the requests, so the gap is only reported. The winner is either an earlier
+	// Gateway API rule with the same match, or is on a listener that verifies client certificates.
 	ByRightfulWinner
 	// ByWithdrawnHost means that the rule has lost its hostname to an object that has this hostname only in its last good version.
 	ByWithdrawnHost
@@ -145,10 +140,11 @@ func (c *gapFinder) compare(hidden *Hidden) {
 		served = slices.DeleteFunc(slices.Clone(served), func(r Rule) bool { return !r.Withdrawn })
 	}
 	closedBy := map[*Rule][]int{} // for each served rule, the indexes of the hidden rules that close it
-	for i := range hidden.Rules {
-		protected := &hidden.Rules[i]
+	for hiddenIndex := range hidden.Rules {
+		protected := &hidden.Rules[hiddenIndex]
 		hasNoChecks := protected.Checks == ""
-		// All variants of a rule have the same match, so compare only the first.
+		// A rule that splits its traffic between backends has one route for each backend, called a variant. The variants follow each other and
+		// have the same match, so compare only the first.
 		isFurtherVariant := protected.Variant.ContinuesRule()
 		if hasNoChecks || protected.Withdrawn || isFurtherVariant {
 			continue
@@ -159,10 +155,10 @@ func (c *gapFinder) compare(hidden *Hidden) {
 			continue
 		}
 		// r is a served rule that may get requests of the protected rule.
-		for r := range c.reachedRoutes(served, protected, hidden, i) {
+		for r := range c.reachedRoutes(served, protected, hidden, hiddenIndex) {
 			switch c.classifyGap(r, protected, hidden) {
 			case gapToClose:
-				closedBy[r] = append(closedBy[r], i)
+				closedBy[r] = append(closedBy[r], hiddenIndex)
 			case gapToReport:
 				c.Gaps = append(c.Gaps, Gap{Served: r.Route, Protected: protected.Route, Why: hidden.Why})
 			case noGap:
@@ -175,15 +171,15 @@ func (c *gapFinder) compare(hidden *Hidden) {
 	// Close the gaps in the order of the served routes, so that the result does not depend on the order of the map.
 	for k := range served {
 		closingRules := closedBy[&served[k]]
-		for _, i := range closingRules {
-			c.closeGap(&served[k], hidden, i, closingRules)
+		for _, hiddenIndex := range closingRules {
+			c.closeGap(&served[k], hidden, hiddenIndex, closingRules)
 		}
 	}
 }
 
 // beatsLaterRules reports whether a rule gets all the requests that both it and a later rule of its list match. That is the norm, with two
 // exceptions:
-//   - A placeholder never wins against a rule of another namespace.
+//   - A placeholder for a rule whose match is invalid never wins against a rule of another namespace.
 //   - A regex with the field Under wins only for the paths that begin with that text, such as "/shop/" for /shop/[0-9]+.
 func beatsLaterRules(r *Rule) bool {
 	isPlaceholder := r.Match.Vague
@@ -191,9 +187,9 @@ func beatsLaterRules(r *Rule) bool {
 	return !isPlaceholder && !winsOnlyBelowPrefix
 }
 
-// reachedRoutes yields the served routes that may get the requests of protected, which is hidden.Rules[i].
-func (c *gapFinder) reachedRoutes(served []Rule, protected *Rule, hidden *Hidden, i int) iter.Seq[*Rule] {
-	// takesAll reports whether r matches every request of the protected rule. Withdrawn routes and placeholders do not count.
+// reachedRoutes yields the served routes that may get the requests of protected, which is hidden.Rules[protectedIndex].
+func (c *gapFinder) reachedRoutes(served []Rule, protected *Rule, hidden *Hidden, protectedIndex int) iter.Seq[*Rule] {
+	// takesAll reports whether r matches every request of the protected rule. Withdrawn routes and placeholders (Vague) do not count.
 	takesAll := func(r Rule) bool { return !r.Withdrawn && !r.Match.Vague && r.covers(protected) }
 	return func(yield func(*Rule) bool) {
 		isFirstOverlap := true
@@ -209,8 +205,8 @@ func (c *gapFinder) reachedRoutes(served []Rule, protected *Rule, hidden *Hidden
 			// costly, so it is postponed until the first overlap.
 			if isFirstOverlap {
 				isFirstOverlap = false
-				c.comparisons += len(hidden.EarlierRules) + i
-				if slices.ContainsFunc(hidden.EarlierRules, takesAll) || slices.ContainsFunc(hidden.Rules[:i], takesAll) {
+				c.comparisons += len(hidden.EarlierRules) + protectedIndex
+				if slices.ContainsFunc(hidden.EarlierRules, takesAll) || slices.ContainsFunc(hidden.Rules[:protectedIndex], takesAll) {
 					return
 				}
 			}
@@ -293,7 +289,8 @@ func (c *gapFinder) classifyConflictGap(served, protected *Rule, hidden *Hidden)
 	if served.narrowerThan(protected) { // The route would get these requests even without the conflict.
 		return noGap
 	}
-	if hidden.SameMatch && !served.match.Equal(protected.match) { // The winner has the protected rule's match, so served is not the winner.
+	// With SameMatch, the rule has lost only to a route with an identical match. A route with any other match does not hide it.
+	if hidden.SameMatch && !served.match.Equal(protected.match) {
 		return noGap
 	}
 	if hidden.Why == ByRightfulWinner || served.Source.Namespace != protected.Source.Namespace {
@@ -328,25 +325,25 @@ func (c *gapFinder) portsToClose(r *Rule, hidden *Hidden) (ports []uint16) {
 	return collection.SortedUnique(ports, cmp.Compare)
 }
 
-// closeGap makes a served route reject the requests that hidden.Rules[i] would get. closingRules holds the indexes of all hidden rules
-// that close a part of this route.
-func (c *gapFinder) closeGap(served *Rule, hidden *Hidden, i int, closingRules []int) {
+// closeGap makes a served route reject the requests that hidden.Rules[protectedIndex] would get. closingRules holds the indexes of all
+// hidden rules that close a part of this route.
+func (c *gapFinder) closeGap(served *Rule, hidden *Hidden, protectedIndex int, closingRules []int) {
 	if _, closed := c.FullyClosed[served.Route]; closed { // The route rejects all requests already.
 		return
 	}
-	protected := &hidden.Rules[i]
+	protected := &hidden.Rules[protectedIndex]
 	closing := model.Closing{
 		Host: hidden.Name, Match: protected.match,
 		For: model.Source{Kind: protected.Source.Kind, Namespace: protected.Source.Namespace, Name: protected.Source.Name},
 	}
-	c.comparisons += i // The loop below looks at the i earlier rules.
+	c.comparisons += protectedIndex // The loop below looks at all earlier rules.
 	if c.comparisons > maxComparisons {
 		c.recordSkipped(protected, hidden.Why)
 		return
 	}
 	// Suppose that the hidden rules are a public /admin/help and then the protected /admin. Requests for /admin/help would be public
 	// anyway, so they become an exception to the closing.
-	for k := range hidden.Rules[:i] {
+	for k := range hidden.Rules[:protectedIndex] {
 		earlier := &hidden.Rules[k]
 		// An earlier rule is no exception if it closes this route itself, is withdrawn, or is a further variant of the rule before it.
 		_, closesRouteToo := slices.BinarySearch(closingRules, k)
@@ -356,7 +353,7 @@ func (c *gapFinder) closeGap(served *Rule, hidden *Hidden, i int, closingRules [
 		if !earlier.overlaps(protected) || !earlier.overlaps(served) {
 			continue
 		}
-		// A placeholder never takes requests from another namespace.
+		// A placeholder for a rule with an invalid match never takes requests from another namespace.
 		if earlier.Match.Vague && earlier.Source.Namespace != protected.Source.Namespace {
 			continue
 		}
@@ -383,8 +380,8 @@ func (c *gapFinder) closeGap(served *Rule, hidden *Hidden, i int, closingRules [
 // rule with the strongest checks.
 func (c *gapFinder) recordSkipped(protected *Rule, why hidingReason) {
 	c.skipped[anyNamespace] = protected // closeForSkipped closes withdrawn routes for a skipped rule of any namespace.
-	// In three cases, the rule is not recorded for its namespace, and so closes no valid route: only withdrawn routes hide it, it has lost to
-	// a rightful winner, or it has no checks of its own.
+	// A valid route is never closed for a rule that only withdrawn routes hide, that has lost to a rightful winner, or that has no checks of
+	// its own. So do not record such a rule for its namespace.
 	closesOnlyWithdrawnRoutes := why == ByWithdrawn || why == ByRightfulWinner || protected.Checks == c.baseline.Checks
 	if closesOnlyWithdrawnRoutes {
 		return

@@ -18,7 +18,8 @@ type Rule struct {
 	match model.Match
 	// literalPrefix is the text that all matching paths start with, in lower case. For a Prefix match, it has no trailing slash.
 	literalPrefix string
-	// literal is set if the path is plain text, so that literalPrefix and the type of match describe it completely.
+	// literal is set if the path is plain text, such as /api, so that literalPrefix and the type of match describe it completely. It is false
+	// for a regex such as /api/v\d+.
 	literal bool
 }
 
@@ -27,7 +28,7 @@ func RulesOf(host model.HostKey, routes []*model.Route) []Rule {
 	rules := make([]Rule, 0, len(routes))
 	for i, r := range routes {
 		rule := Rule{Route: r, Index: i, match: r.Match, literalPrefix: model.Lower(r.Match.Path.Value), literal: true}
-		// Vague and Under only decide which of several matching rules wins. They do not change which requests match, so clear them.
+		// The fields Vague and Under only decide which of several matching rules wins. They do not change which requests match, so clear them.
 		rule.match.Vague = false
 		rule.match.Path.Under = ""
 		switch path := &rule.match.Path; path.Type {
@@ -91,7 +92,8 @@ func (r *Rule) covers(other *Rule) bool {
 	return false
 }
 
-// narrowerThan reports whether r is more specific than the protected rule, so that r would win even if both were served.
+// narrowerThan reports whether r has a more specific path than the protected rule, as /admin/help is more specific than /admin. r then gets
+// its requests whether or not the protected rule is served.
 func (r *Rule) narrowerThan(protected *Rule) bool {
 	specificity := func(rule *Rule) int {
 		if rule.hasType(model.PathExact) {
