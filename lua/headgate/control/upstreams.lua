@@ -9,7 +9,8 @@ local json = require "headgate.control.json"
 local _M = {}
 
 local UPSTREAMS_PER_YIELD = 32
-local DRAINING, NOT_DRAINING = true, false -- the values for the second argument of runtime:describe_peer()
+-- The second argument of runtime:describe_peer() says whether the peer is draining, like a pod that is shutting down.
+local DRAINING, NOT_DRAINING = true, false
 
 --- Create the handlers.
 -- @tparam table deps
@@ -19,7 +20,7 @@ local DRAINING, NOT_DRAINING = true, false -- the values for the second argument
 --   state: this worker's view of the configuration; committed() returns the current revision
 --   upstreams: this worker's cache of loaded upstreams
 --   peers: the registry of the runtimes, which also knows the state that the workers share
---   exposition: the sources of the metrics; see get_metrics below
+--   exposition: the inputs of the metrics page, such as the shared dict with the counters
 --   new_liveness_check: returns a function(pid) that reports whether a worker is alive
 --   yield: lets other requests run
 -- @tparam table http send_json(status, value) and send_error(status, error code, details)
@@ -75,7 +76,8 @@ function _M.new(deps, http)
         return send_object_with_list(details, "peers", peers)
     end
 
-    --- Return the summary of an upstream, or nil if the upstream no longer exists.
+    --- Return the summary of an upstream, or nil if the upstream no longer exists. has_ejected_peer comes from the state that the workers
+    -- share. It is needed only if this worker has not loaded the upstream.
     local function describe_upstream(id, has_ejected_peer)
         local is_loaded = deps.peers.runtimes[id] ~= nil
         if is_loaded then

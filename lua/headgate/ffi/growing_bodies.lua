@@ -54,8 +54,8 @@ end
 -- @treturn function watch(has_room) starts to watch the body of the current request. Whenever the body has grown on disk, the watcher
 --   calls has_room(bytes, is_complete) with the size of the request so far, and stops the body if the result is false.
 function _M.new(deps)
-    -- The bodies that are being watched. Each key, `ended_at`, is a C array with one integer. That integer stays 0 until nginx ends the
-    -- request; watch(), at the end of this file, arranges that. Each value is a table with these fields:
+    -- The bodies that are being watched. Each key, `ended_at`, is a C array with one integer, which is 0 while the request is alive. When
+    -- nginx ends the request, a cleanup handler writes the time into it. Each value is a table with these fields:
     --   request, has_room  the nginx request, and the callback that was passed to watch()
     --   bytes              the size of the request at the last poll
     --   stopped            true once has_room has returned false

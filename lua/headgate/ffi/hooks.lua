@@ -6,9 +6,10 @@
 -- begin_try wraps nginx's parser for response headers. When a 503 arrives, the wrapper "drops" the response: it reports an invalid
 -- header, so nginx treats the try as failed and forwards nothing of it to the client.
 --
--- The whole file is one function, which native.lua copies to a separate Lua state. In nginx's main state, LuaJIT would run a callback on
--- the coroutine of some request, which may be suspended or already freed. Because of the copying, the function can use neither upvalues nor
--- ngx.
+-- The whole file is one function, which native.lua copies to a separate Lua state. The function therefore cannot use upvalues or ngx. The
+-- separate state is needed because LuaJIT runs a callback on the coroutine that last used the FFI. In nginx's main state, that coroutine
+-- belongs to some request, and may be suspended or already freed.
+--
 -- `interface` holds the shared C declarations. `exports` points to the headgate_hooks struct that receives the callbacks.
 return function(interface, exports)
     local bit = require "bit"
@@ -72,8 +73,7 @@ return function(interface, exports)
     local NAME_MISMATCH = 62 -- X509_V_ERR_HOSTNAME_MISMATCH
 
     local SERVER_ERRORS = { [500] = true, [502] = true, [503] = true, [504] = true }
-    -- upstream_fields begins somewhere in this range of offsets in ngx_http_upstream_t; see find_upstream_fields. A word is the size of a
-    -- pointer.
+    -- upstream_fields begins between these two offsets in ngx_http_upstream_t. The offsets count words, which have the size of a pointer.
     local FIRST_WORD, LAST_WORD = 80, 160
     local ADDRESS = ffi.typeof("uintptr_t")
     local WORDS = ffi.typeof("void **")
@@ -91,7 +91,7 @@ return function(interface, exports)
     --   reinit_request, process_header        nginx's original handlers, which our wrappers call
     local states_by_request = {}
 
-    local function address_of(r) return tonumber(cast(ADDRESS, r)) end
+    local function address_of(pointer) return tonumber(cast(ADDRESS, pointer)) end
     local function string_or_nil(pointer) return pointer ~= nil and ffi.string(pointer) or nil end
 
     --- Wrap a Lua function as a C callback. If it raises an error, which would crash the worker, log the error and return on_error.
@@ -132,8 +132,8 @@ return function(interface, exports)
         states_by_request[address_of(event.data)] = nil
     end)
 
-    -- Create our state for a request. nginx allocates a block of data with each cleanup handler, and passes that block to the handler just
-    -- before it frees the request. The timer event lives in this block, so on_request_end receives it and can cancel the timer in time.
+    -- Create our state for a request. The deadline timer must be cancelled before nginx frees the request, so register on_request_end as a
+    -- cleanup handler. nginx allocates a block of memory (cleanup.data) as the argument of such a handler. We store the timer event there.
     local function new_state(r)
         local cleanup = C.ngx_http_cleanup_add(r, EVENT_SIZE)
         assert(cleanup ~= nil, "out of memory")
@@ -182,9 +182,9 @@ return function(interface, exports)
         if result ~= OK or not should_drop then
             return result
         end
-        -- After the last try has failed, nginx may serve a stale response from its cache, and parses that response with this same handler.
-        -- The status of the failed try is still set, but the cached response must not be dropped. By then nginx has cleared the peer's
-        -- sockaddr (address[0]), which tells the two cases apart.
+        -- This wrapper also runs when all tries have failed, and nginx parses a stale response from its cache. `status` is then still that
+        -- of the failed try, but the cached response must not be dropped. We recognize this case because nginx has cleared the peer's
+        -- sockaddr, which is address[0].
         if r.upstream.peer.address[0] == 0 then
             return result
         end
@@ -227,9 +227,9 @@ return function(interface, exports)
     local apply_tls_settings = callback("intptr_t (*)(peer *, void *)", ERROR, function(peer)
         local c = peer.connection
         local state = states_by_request[address_of(c.data)] -- c.data is the request
-        -- nginx's TLS state is in ssl[0], or in ssl[1] in a build with QUIC, and begins with the SSL object.
+        -- The connection's TLS state is in ssl[1] if nginx is built with QUIC, and otherwise in ssl[0].
         local tls_state = c.ssl[0] ~= nil and c.ssl[0] or c.ssl[1]
-        local ssl = tls_state[0]
+        local ssl = tls_state[0] -- the first field of that state is OpenSSL's SSL object
         if C.SSL_set_SSL_CTX(ssl, state.ssl_ctx) == nil then
             return ERROR
         end
@@ -334,8 +334,8 @@ return function(interface, exports)
             if upstream == nil then
                 return false
             end
-            -- Verify the memory layout: the request's log pointer must appear where our declarations expect it. peer.rest holds the last
-            -- words of the peer. The log is the first or the second of them, depending on the nginx version.
+            -- Verify the memory layout. The peer and the client's read event both point to the request's log, so we must find that pointer
+            -- where our declarations expect it. The peer has it in rest[0] or in rest[1], depending on the nginx version.
             local peer_has_log = upstream.peer.rest[0] == log or upstream.peer.rest[1] == log
             if not peer_has_log or r.connection.read.log ~= log then
                 return false

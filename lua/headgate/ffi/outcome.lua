@@ -5,11 +5,14 @@
 -- known values. This module only reads. If a field is not found, the functions report nothing unusual, and the request is logged
 -- with a less specific reason. A "try" is one attempt to send the request to a backend endpoint.
 --
--- The fields are in r.upstream, nginx's ngx_http_upstream_t, which we read as an array of pointer-sized words. All offsets in this
--- file are indexes into such arrays. This is the order of the fields that matter here:
---   ... log ... pipe ... writer ... buffer, length ... state ...
--- log points to the log of the client's connection. pipe copies a buffered response to the client, and writer sends the request to the
--- endpoint. buffer holds what was read from the endpoint, and length counts the bytes that are still to come. state describes the last try.
+-- The fields are in r.upstream, nginx's ngx_http_upstream_t, which we read as an array of pointer-sized words. All offsets in this file are
+-- indexes into such arrays. These fields matter here, in the order in which the struct has them:
+--   log     points to the log of the client's connection
+--   pipe    copies a buffered response to the client
+--   writer  sends the request to the endpoint
+--   buffer  holds what was read from the endpoint
+--   length  counts the response bytes that are still to come; it directly follows `buffer`
+--   state   points to the record of the last try
 local bit = require "bit"
 local ffi = require "ffi"
 local get_request = require("resty.core.base").get_request
@@ -96,13 +99,13 @@ local function find_length_offset(r)
     return length_offset
 end
 
---- Locate the chain writer, which sends the request to the endpoint. We need it because it keeps pointing to the connection of the last try
--- even after nginx has closed that connection. Our type WRITER begins one word before nginx's structure, with pointer_to_writer, and the
--- result is the offset of that word.
+--- Locate the field `writer`. We need it because it keeps pointing to the connection of the last try, even after nginx has closed that
+-- connection. The word before the writer always points to the writer, which makes that word easy to recognize. Our type WRITER therefore
+-- begins with it, and the result is its offset.
 local function find_writer_offset(r)
     local words = cast(POINTERS, r.upstream)
     for offset = MIN_WRITER_OFFSET, MAX_WRITER_OFFSET do
-        -- We recognize pointer_to_writer because it points to the very next word. The writer must also use the request's pool.
+        -- Look for a word that points to the next word. To rule out a coincidence, the writer must also use the request's memory pool.
         local points_to_next_word = words[offset] == words + offset + 1
         if points_to_next_word and cast(WRITER, words + offset).pool == r.pool then
             writer_offset = offset
@@ -112,10 +115,10 @@ local function find_writer_offset(r)
     return writer_offset
 end
 
---- Locate the field `pipe`. It is the first word after the field `log` that holds a pointer. `log` can be at two offsets, and we recognize
--- it because it points to the log of the client's connection.
+--- Locate the field `pipe`, which is the first word after the field `log` that holds a pointer.
 local function find_pipe_offset(r)
     local words = cast(POINTERS, r.upstream)
+    -- `log` is at one of two offsets. At the right one, it points to the log of the client's connection.
     local log_offset = words[MIN_LOG_OFFSET] == r.connection.log and MIN_LOG_OFFSET or MAX_LOG_OFFSET
     for offset = log_offset + 1, MIN_WRITER_OFFSET do -- the pipe comes before the writer
         if cast(NUMBERS, words)[offset] >= SMALLEST_POINTER then
@@ -135,8 +138,9 @@ local function writer_of(r)
     return writer
 end
 
---- nginx keeps its connections in a fixed array, so a closed connection keeps its flags until its slot is reused.
--- @return the closed connection of the last try; nil if there is none, or if it has been reused
+--- Return the closed connection of the last try. Reading it is safe, because nginx keeps its connections in a fixed array. A closed
+-- connection keeps its flags there until its slot is reused.
+-- @return the connection; nil if there is none, or if its slot has been reused
 local function closed_connection(r)
     local writer = writer_of(r)
     local connection = writer and writer.connection
@@ -185,8 +189,8 @@ local function pipe_is_incomplete(r)
     return not ended_by_normal_close
 end
 
---- Report whether the response is certainly complete. Every request runs this quick test. If it returns false, the caller asks
--- is_incomplete(). That includes the first request, because only the slower functions search for length_offset.
+--- Report whether the response is certainly complete. This is a quick test that every request runs. If it returns false, the caller asks
+-- the slower is_incomplete(). It always returns false until a slower function has found length_offset.
 function _M.is_surely_complete()
     if not length_offset then
         return false

@@ -5,8 +5,7 @@
 -- tenant. The configured default certificate is used instead. The last resort is the certificate in nginx.conf.
 --
 -- An Ingress class may have its own IP addresses. Its hosts are then stored with a suffix: the host shop.test of the class "internal" has
--- the key "shop.test/@internal". For all other hosts, the suffix is "". If a client has connected to an address of such a class, the
--- argument `class_port` has the name of the class (`class`) and the ID of its default certificate (`certificate`). Otherwise it is nil.
+-- the key "shop.test/@internal". For all other hosts, the suffix is "".
 local class_suffix = require("headgate.route.class").suffix
 local normalize_name = require("headgate.http.text").server_name
 
@@ -18,9 +17,9 @@ local MAX_NAME_BYTES = 253
 
 local last_version = 0
 
---- Build what a worker caches for a certificate that the daemon has pushed, and what deps.certificates:get() therefore returns. That is
--- only a version number, which is new each time that the certificate changes. Keeping the PEM text would take 6 MiB for 5,000 certificates.
--- get_parsed() reads the text from shared memory instead, when it meets a version that it has not parsed yet.
+--- Convert a certificate that the daemon has pushed into the value that a worker caches. That value is only a version number, because the
+-- PEM text of 5,000 certificates would take 6 MiB. The number is new each time that the certificate changes, which makes get_parsed() read
+-- the text from shared memory.
 function _M.build_certificate(decoded)
     if type(decoded.chain) ~= "string" or type(decoded.key) ~= "string" then
         return nil, "a certificate without chain or key"
@@ -29,7 +28,8 @@ function _M.build_certificate(decoded)
     return last_version
 end
 
---- Build what a worker caches for an SNI entry, with which the daemon assigns a certificate to a host: the certificate's ID.
+--- Convert a pushed SNI entry into the value that a worker caches. Such an entry assigns a certificate to a host, and the value is the ID
+-- of that certificate.
 function _M.build_sni(decoded)
     if type(decoded.certificate) ~= "string" then
         return nil, "names no certificate"
@@ -126,6 +126,8 @@ function _M.new(deps)
     end
 
     -- Return the host's certificate, or else the default certificate.
+    -- class_port is nil, unless the client has connected to an address of an Ingress class. class_port.class is then the name of the class,
+    -- and class_port.certificate is the ID of its default certificate.
     local function choose_certificate(name, class_port, config_version)
         local certificate = find_host_certificate(name, class_suffix(class_port and class_port.class), config_version)
         if certificate then

@@ -36,7 +36,7 @@ end
 local function build_port(decoded)
     local listeners = decoded.listeners
     -- If the port's only listener has no hostname, every request goes to that listener. choose() then ignores the request's hostname.
-    local has_only_catch_all = next(listeners) == "" and next(listeners, "") == nil -- "" is both the first and the last key
+    local has_only_catch_all = next(listeners) == "" and next(listeners, "") == nil -- the first key is "", and no other follows it
     if has_only_catch_all and not decoded.shared then
         decoded.sole_listener_id = listeners[""]
     end
@@ -121,9 +121,8 @@ function _M.new(deps)
     }, mt)
 end
 
---- Load the index of the given configuration version, and return it. The result doubles as the answer to "is this module in use?": it is
--- false if there are neither Gateways nor Ingress classes with their own addresses. The methods that take no config_version may be called
--- only after in_use() has returned an index.
+--- Load the index of all ports for a configuration version, and return it. Return false if there are neither Gateways nor Ingress classes
+-- with their own addresses. The methods that take no config_version use this index, so call them only after in_use() has returned one.
 function _M:in_use(config_version)
     if self.config_version ~= config_version then
         local index = self.indexes:get("ports", config_version) or self.nginx_conf_index
@@ -177,7 +176,7 @@ local function reserve_cache_slot(self)
 end
 
 --- Look up a port through a cache, so that requests need not convert their local address to text.
--- @tparam string|nil destination the raw local socket address, which is the cache key
+-- @tparam string|nil destination the local address and port number that the client has connected to, in binary form; the cache key
 -- @tparam function find_port called on a cache miss; returns the result of port()
 -- @treturn table|nil|false the port, if there is one
 function _M:port_at(destination, find_port)
@@ -341,9 +340,10 @@ function _M:withholds(port, name, config_version)
     if port and port.class then
         return not self.has_host(name .. class_suffix(port.class))
     end
+    -- The address belongs to no class. Look for a class that has the hostname, and then for anything else that serves it on this port.
     for _, class in ipairs(self:classes(config_version)) do
         if self.has_host(name .. class_suffix(class.name)) then
-            local serves_ingresses = not port or port.shared
+            local serves_ingresses = not port or port.shared -- `port` is nil where only ordinary Ingresses are served
             if serves_ingresses and self.has_host(name) then
                 return false
             end

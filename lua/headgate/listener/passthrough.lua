@@ -2,8 +2,8 @@
 -- headgate's stream process, before it has sent anything to the client. The stream process then relays the encrypted bytes to a backend.
 --
 -- OpenSSL normally reads ahead: it takes all available bytes from the socket, including any that follow the ClientHello. The stream process
--- would never see those. handshake.defer_read_ahead(ssl) switches read-ahead off for the ClientHello, but only for the listener's future
--- connections. So this file calls it even for connections that stay in nginx.
+-- would never see those. handshake.defer_read_ahead(ssl) prevents that, but only for later connections, which inherit the setting from the
+-- listener. Any of those may be for a passthrough host, so this file calls the function even for a connection that stays in nginx.
 --
 -- See docs/design/stream-process.md, and sync/stream/relay/passthrough.go for the message format.
 local normalize_name = require("headgate.http.text").server_name
@@ -19,7 +19,7 @@ local MAX_RECORD = 16384
 -- The "recipient" tells the stream process which of its routes a connection is for. It is either the name of an Ingress host, or this
 -- prefix followed by the ID of a Gateway listener.
 local LISTENER_PREFIX = "@"
--- This recipient, with an empty listener ID, means that nginx must close the connection instead of handing it over.
+-- The prefix alone, "@", names no listener. It means that nginx must close the connection instead of handing it over.
 local NO_RECIPIENT = LISTENER_PREFIX
 
 --- Wrap a handshake message in TLS records. OpenSSL has removed the client's records from the ClientHello, but the backend expects
@@ -53,7 +53,7 @@ local function new_connection_sender(deps)
     --- Pass the connection's socket and its ClientHello to the recipient. `ssl` is OpenSSL's object for the connection.
     -- @treturn string|nil the error message
     local function hand_over(ssl, recipient)
-        handshake.defer_read_ahead(ssl)
+        handshake.defer_read_ahead(ssl) -- prepares the listener for its next connection
         local fd = handshake.socket(ssl)
         if not fd then
             return nil -- a QUIC connection cannot be handed over; the handshake is aborted, and the client falls back to TCP
@@ -132,7 +132,7 @@ function _M.new(deps)
         end
         local router = deps.router:in_class(port and port.class)
         local host = router:host(name, deps.state:stamp())
-        -- may_pass_through is false if the client has asked for the dashboard's hostname, and `host` is only a wildcard that covers it.
+        -- A wildcard host such as *.example.com must not take the connections for the dashboard's hostname. may_pass_through prevents that.
         if host and host.paths.passthrough and may_pass_through(deps.reserved, name, host) then
             return send_connection(host.id or host.name) -- an Ingress host has an ID only if its class has separate addresses
         end

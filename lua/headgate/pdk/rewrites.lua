@@ -1,7 +1,8 @@
 --- Inverts the routing rules of a host: given a path that a backend receives, it finds the request paths that lead there.
--- exceptions.lua needs this for a policy's `except` list, which exempts paths from the policy's access checks. Suppose that /public is
--- exempt, and a rule rewrites /public/admin to /admin. If a protected rule leads to the backend's /admin too, the request must lose its
--- exemption.
+--
+-- exceptions.lua needs this for a policy's `except` list, which exempts paths from the policy's access checks. Suppose that /admin requires
+-- a login, and /public is exempt. A rule that rewrites /public/admin to /admin would be a way around the login. This module shows that a
+-- protected rule leads to the same backend path, and so a request for /public/admin loses its exemption.
 --
 -- Each rule is reduced to a mapping of one literal prefix to another. For example, the path "/api(/|$)(.*)" with
 -- "rewrite-target: /v1/$2" becomes { request_prefix = "/api", backend_prefix = "/v1/" }. Inverting that mapping for the backend path
@@ -69,9 +70,10 @@ function _M.service_of(upstream)
     return upstream:match("^[^/]*/[^/]*") or upstream
 end
 
---- Return the upstream IDs of a route. A closed route (unavailable == true) rejects all requests and has no upstream. For such a route,
--- return the "namespace/service" that it was meant to reach.
+--- Return the upstream IDs of a route. A closed route rejects all requests and has no upstream. For such a route, return the
+-- "namespace/service" that it was meant to reach.
 local function upstreams_of(route)
+    -- Only the value true means closed. `unavailable` can also be "guarded", for a working route that has checks or filters.
     if route.unavailable ~= true then
         return route.backends or { route.backend } -- a route has either several upstreams or a single one
     elseif route.source then
@@ -102,7 +104,7 @@ end
 
 --- Call visit(kind, path, route) for each rule of a host, where kind is "exact", "prefix" or "regex".
 local function each_rule(host, visit)
-    if host.listener then -- a Gateway API host, which is a list of rules
+    if host.listener then -- only a Gateway API host has a listener; such a host is a list of rules
         for _, rule in ipairs(host) do
             for _, route in ipairs(rule.variants or { rule.route }) do -- a rule that splits traffic has several routes
                 visit(rule.type, rule.path, route)
@@ -111,8 +113,8 @@ local function each_rule(host, visit)
         return
     end
     -- An Ingress host is a list of routes, and host.paths maps each path to an index in that list: { prefix = { ["/api"] = 1 } }.
-    -- The prefixes over which a regex may take precedence are in an optional second table of the same format, host.paths.outrankable.
-    -- Precedence does not matter here, so both tables are treated alike.
+    -- host.paths.outrankable is an optional second table of the same format. It has the paths that can lose against a regex, as the prefix
+    -- "/api" loses against "/api/v[12]". Which rule wins does not matter here, so both tables are treated alike.
     for _, paths in ipairs({ host.paths, host.paths.outrankable }) do
         for _, kind in ipairs({ "exact", "prefix" }) do
             for path, route_index in pairs(paths[kind] or NONE) do

@@ -7,7 +7,7 @@
 -- The checks run as a list of steps (access.lua). These fields of the request `r` say what has happened to it:
 --   r.step         the step that it has reached: nil before the first check, and access.PASSED after the last
 --   r.exemptions   maps each policy that has exempted it to the matching entry of that policy's `except` list; nil if there is none
---   r.exempt_path  set if such an entry has a path: the path that the backend was going to receive when the exemption was granted
+--   r.exempt_path  the path that the backend was going to receive when the request was exempted; only set if such an entry has a path
 --
 -- Design page 0031 in docs/design gives the reasons.
 local access = require "headgate.route.access"
@@ -20,9 +20,8 @@ local _M = {}
 
 local NONE = {}
 
--- The "outer checks" are those configured above the route. step.owner is the level at which a step was configured: 1 for headgate.yaml, 2
--- for the Gateway, 3 for the ListenerSet, and 4 (access.ROUTE) for the route. The steps run in that order, and access.PASSED has an
--- infinite level. So a request that has reached level 4 or higher has passed the outer checks.
+-- Checks are configured at four levels, which run in this order: 1 is headgate.yaml, 2 the Gateway, 3 the ListenerSet, and 4 (access.ROUTE)
+-- the route. The "outer checks" are those of the levels 1 to 3. step.owner is the level of a step, and is infinite for access.PASSED.
 local function passed_outer_checks(r)
     return r.step and r.step.owner >= access.ROUTE
 end
@@ -30,10 +29,11 @@ end
 --- Report whether the request's exemptions still apply after the filters have changed it, for example by rewriting its path.
 local function exemptions_still_apply(r)
     local path = targets.final_path(r)
-    -- The exemptions were granted for r.exempt_path. They also cover a path that a plugin has set, because plugins are trusted.
+    -- The path needs no new test if it is still the one for which the request was exempted. Neither does a path that a plugin has set,
+    -- because plugins are trusted.
     local path_is_approved = path == r.exempt_path or r.path_set_by_plugin
-    -- The request stays exempt from a policy if the entry that exempted it still matches, or if another entry of the policy's `except` list
-    -- matches the changed request. plan.exceptions_by_policy has those lists.
+    -- For each policy, first test the `except` entry that has exempted the request. If that entry no longer matches, is_exempt_path tries
+    -- the policy's whole `except` list.
     for policy, exception in pairs(r.exemptions) do
         local path_still_matches = path_is_approved or not exception.path -- An entry without a path matches any path.
         local other_conditions_match = exceptions.matches_apart_from_path(exception, r) -- method, hostname and client IP
@@ -58,13 +58,13 @@ local function could_request_directly(r, upstream_id, path)
     if not direct_route then
         return true -- No route serves that path, so no check protects it.
     end
-    -- direct_route is the route that a client's own request for the path would take. Its checks matter only if it leads to the same Service
-    -- as the error page. If direct_route is closed (`unavailable` is true), fail closed and assume that it does.
+    -- direct_route is the route that a client's own request for the path would take. Its checks matter only if it leads to the Service of
+    -- the error page. A closed route (`unavailable` is true) has no backend to compare, so assume that the Service is the same.
     local may_have_same_service = direct_route.unavailable == true
     if not may_have_same_service and direct_route.backend then
         may_have_same_service = service_of(direct_route.backend) == service_of(upstream_id)
     end
-    -- The current route must have every check that the direct route has.
+    -- If the Service is the same, the request's own route must have every check that direct_route has.
     return not may_have_same_service or checks.includes(checks.of(r.route), checks.of(direct_route))
 end
 
@@ -86,8 +86,9 @@ function RULES.copy(r, destination)
     elseif not r.exempt_path then
         return true
     end
-    -- The request has skipped some policies because of its path. Suppose that /public is exempt, and the mirror's target is /admin on the
-    -- same Service. The copy would then reach /admin without a login. So if the copy has another path, no skipped policy may protect it.
+    -- The request has skipped the checks of some policies, because its path is exempt. Suppose that /public is exempt, and the mirror's
+    -- target is /admin on the same Service. The copy would then reach /admin without a login. So refuse a copy with another path if one of
+    -- those policies protects that path.
     local path = targets.decoded_path(tostring(destination.target))
     if path == r.exempt_path then
         return true
@@ -114,8 +115,8 @@ function RULES.error_page(r, destination)
     return destination.of_administrator or passed_outer_checks(r)
 end
 
---- The request is routed again, and will meet all checks of its new route. That is allowed before the first check, and after the
--- outer checks. It is forbidden in between, because a restart must not undo the rejection by an outer check.
+--- The request is routed again, as after a rewrite, and will meet all checks of its new route. That is allowed before the first check has
+-- run, and after the outer checks have passed. In between, an outer check may have rejected the request, and a restart must not undo that.
 function RULES.restart(r)
     return not r.step or passed_outer_checks(r)
 end

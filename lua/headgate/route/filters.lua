@@ -24,9 +24,9 @@ local plans = require "headgate.route.plan"
 
 local _M = {}
 
--- r.step records how far a request has got in the access checks, and is nil or false before they begin. In a step, `owner` is the level (1
--- to 4), and `position` is the place in the running order of all steps. NO_CHECK_PASSED comes before every real step, so it means that the
--- checks have begun, but none was passed.
+-- r.step is the step that a request has reached in the access checks, and is nil or false before they begin. A step has a level from 1 to 4
+-- (`owner`), and a `position` in the running order. This artificial step comes before all real ones. It means that the checks have begun,
+-- but that the request has passed none of them.
 local NO_CHECK_PASSED = { owner = 0, position = 0 }
 local LAST_LEVEL_BEFORE_ROUTE = access.ROUTE - 1 -- access.ROUTE is the number of the last level, that of the route
 local UNKNOWN_LENGTH = -1
@@ -38,8 +38,8 @@ function _M.load(pdk)
     local filter_kinds = {}
     for i, filter in ipairs(filter_list) do
         local handler = filter.handler
-        -- Two filters may share their settings, as the password check and the authentication server do. `part` then names the field of the
-        -- settings that must be set for this filter to run.
+        -- Two filters may share one table of settings. For example, the password check has the `part` "password", and the call to an
+        -- authentication server has the `part` "external". Such a filter runs only if the settings have the field that its `part` names.
         filter_kinds[i] = { name = filter.name, part = handler.part, hooks = handler.new(pdk) }
     end
     return filter_kinds
@@ -85,9 +85,9 @@ end
 local function fetch_error_page(r, destination)
     -- Suppose that a snippet says "return 404" before any check has run, and the route names a Service for its error pages. That Service
     -- must not get a request that has bypassed the Gateway's checks. So first run the "outer" checks, which are those of the levels above
-    -- the route.
-    -- They are skipped in two cases. The administrator's error backend may get any request. And exit.permits refuses a protected Service
-    -- anyway, because the request has not passed all checks of the route.
+    -- the route. Two kinds of destination do not need that:
+    --   - The administrator's error backend is allowed to get any request.
+    --   - A protected Service is refused by exit.permits anyway, because the request has not passed the checks of the route.
     local checks_have_begun = r.step
     local needs_outer_checks = not checks_have_begun and not destination.protected and not destination.of_administrator
     local rejected = needs_outer_checks and access.run(r, LAST_LEVEL_BEFORE_ROUTE)
@@ -109,9 +109,9 @@ local function restore_after_restart(r, saved)
     r.step_before_restart = saved.step -- how far the access checks had got
 end
 
---- Read a body of unknown length, so that its size can be checked before the request is forwarded. This matters on a route with custom
--- error pages. Otherwise a body that is too large would be noticed only in the balancer, and the client would get the page for 502 instead
--- of that for 413.
+--- Read a body of unknown length, so that its size is checked before the request is forwarded. Otherwise only the balancer would notice
+-- that the body is too large, and nginx reports 502 whenever the balancer gives up. On a route with custom error pages, the client would
+-- then get the page for 502 instead of that for 413.
 -- @treturn boolean|nil true if the request was answered
 local function read_body_of_unknown_length(r)
     local may_exceed_limit = r.route.maxBody and r.body_length() < 0 -- the length is unknown
@@ -321,9 +321,9 @@ function _M.new(deps)
         requests[request_key()] = nil -- unregister the request, so that nginx's later phases run no hooks
         local has_plain_headers = r.has_plain_headers
         run_request_hooks(r, has_plain_headers)
-        -- The filters are done, but the request may need the internal redirect after all. Some changes by a plugin, such as a new body,
-        -- work only in the route's location, and set r.needs_profile. The filters do not run again there, because the request was
-        -- unregistered above.
+        -- The filters are done, but the request may need the internal redirect after all. r.needs_profile is set if a plugin has made a
+        -- change that works only in the route's location, such as a new body. The filters do not run again in that location, because the
+        -- request was unregistered above.
         local needs_route_location = r.needs_profile and r.forwarded
         return not needs_route_location
     end

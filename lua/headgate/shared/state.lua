@@ -4,8 +4,8 @@
 -- "body/3fa9..." holds the host's JSON. A worker decodes the body on first use, and again when the pointer holds another hash.
 --
 -- Reading a shared dict takes a lock, so requests avoid it. Instead, they check the "stamp", a version number of the whole configuration.
--- The stamp is the revision of the last push plus the number of deletes so far. While it stays the same, no pointer has changed, and the
--- cached objects are current. For this check, the stamp's low 32 bits are published in lock-free shared memory.
+-- While the stamp stays the same, no pointer has changed, and the cached objects are current. The stamp is the revision of the last push,
+-- plus the number of pointers that pushes have deleted so far. Its low 32 bits are published in shared memory that needs no lock.
 local bit = require "bit"
 local buffer = require "string.buffer"
 local clear = require "table.clear"
@@ -24,11 +24,11 @@ local collection = {}
 local collection_mt = { __index = collection }
 
 local UINT32_RANGE = 2 ^ 32
--- How many hexadecimal digits of a hash fit into a Lua number.
+-- shorten_hash() keeps this many hexadecimal digits of a hash, which is the most that a Lua number holds exactly.
 local HASH_DIGITS = 13
 local SWEPT_PER_YIELD = 250 -- sweep() lets requests run after each this many objects
 local MAX_READ_ATTEMPTS = 3
--- peek() keeps an object in the cache if its value has more list entries than this, such as a host with many routes.
+-- peek() treats an object as large if its value is a list with more entries than this, such as a host with many routes.
 local LARGE_OBJECT_ENTRIES = 16
 
 --- Create the cache of a worker.

@@ -71,7 +71,8 @@ local function last_try(get)
     local bytes_received = number_for_try("upstream_bytes_received") or 0
     local status = tonumber(statuses[index] or "") or 0
 
-    -- Collect the endpoints of this try and of the earlier tries that have failed in the same way.
+    -- Collect the endpoint of this try, and those of earlier tries that have failed in the same way. Two tries count as alike if they have
+    -- the same status, and either both or neither of them got a connection.
     local failed_endpoints = {}
     local last_has_connected = connect_times[index] ~= NO_CONNECTION
     for i = 1, index do
@@ -81,11 +82,12 @@ local function last_try(get)
         end
     end
 
-    -- Normally, the endpoint has responded if the try has a header time. But nginx records none if the endpoint's status triggers a retry,
-    -- as a 503 may. Such a try has received bytes, and so has a try with a broken response. The block below tells the two apart by the
-    -- status, because nginx gives a broken try 502 or 504. After a denied retry, any received bytes count as a response.
+    -- Decide whether the endpoint has sent a valid response. A header time proves that it has. But nginx records none if the response
+    -- triggers a retry, as a 503 may. Such a try has received bytes without a header time, just like a try with a broken response.
     local responded = number_for_try("upstream_header_time") ~= nil
     if not responded and bytes_received > 0 then
+        -- nginx gives a broken try the status 502 or 504, so any other status has come from the endpoint. After a denied retry, any
+        -- received bytes count as a response.
         local status_is_from_endpoint = status > 0 and status ~= 502 and status ~= 504
         responded = retry_denied or status_is_from_endpoint
     end

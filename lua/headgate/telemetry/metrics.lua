@@ -4,8 +4,8 @@
 -- So a counter never decreases, and a killed worker loses at most one second of counts. Clients cannot inflate the metrics:
 -- hostnames come from routes, methods come from a fixed list, and each route has a limit on statuses.
 --
--- A "label" is one string that identifies a route or an upstream (see _M.label). Each label gets a numeric ID. Each worker gets a number at
--- its first flush. The dict's keys are:
+-- A "label" is one string that identifies a route or an upstream, such as "shop.example.com\nshop/web\nweb\n80". Each label gets a numeric
+-- ID. The workers are numbered too, from a separate counter. The dict's keys are:
 --   next                    the highest ID that has been assigned
 --   free                    a list of IDs that can be reused
 --   id/<label>, label/<id>  the mapping between labels and IDs
@@ -86,8 +86,7 @@ local FORMAT = 1
 local SERIES_BYTES = ffi.sizeof("headgate_series")
 local scratch = ffi.new("headgate_series") -- reused for each update of a series
 local LOCK_SECONDS = 1 -- the TTL of the key "lock"
--- How often a worker tries to take that lock. In a timer, it sleeps for a millisecond between attempts. An exiting worker retries without
--- sleeping.
+-- The most attempts to take that lock. A worker sleeps for a millisecond between two attempts, unless it is exiting.
 local LOCK_ATTEMPTS = 20000
 local ENTRIES_PER_YIELD = 100 -- a flush lets requests run after this many entries
 -- A sweep looks for the series of deleted routes. It yields more often than a flush, because it may have to decode a host's configuration
@@ -154,14 +153,14 @@ end
 --   dict: the shared metrics dict
 --   get, numbers: read nginx variables as strings and as numbers
 --   fields: reads values directly from nginx's request struct. Its functions may return nil, and the nginx variable is then used.
---   handover: label() returns the current request's route label, and place() returns a key that identifies the request
+--   handover: the router's results for the current request. label() returns the label of its route, and place() returns a number that
+--     identifies the request.
 --   now: returns the wall-clock time
 --   age: returns the seconds since the current request began
 --   yield: lets other requests run
 --   peers: provides the counters of upstreams, or nil
 --   exists: function(label), reports whether the route or upstream is still configured
---   traffic: also receives each second's counts (traffic.lua), or nil. Each batch of a flush calls its begin(), then code() and route() for
---     the entries, and then send().
+--   traffic: gets a copy of the flushed counts, and sends it to the daemon for the dashboard (traffic.lua); may be nil
 function _M.new(deps)
     return setmetatable({
         dict = deps.dict, get = deps.get, get_integer = deps.numbers.get_integer, get_seconds = deps.numbers.get_seconds,
@@ -390,7 +389,8 @@ local function add_entry(self, entry)
     return stored
 end
 
---- Reset an entry to zero, after its counts have been added to the dict. First pass the counts to `traffic` (see _M.new), unless it is nil.
+--- Reset an entry to zero, after its counts have been added to the dict. If `traffic` is not nil, first give it a copy of the counts for
+-- the dashboard: code() takes the requests with one code, and route() takes the bytes and durations.
 local function reset_entry(entry, traffic)
     entry.is_dirty = false
     entry.failures = nil
@@ -478,7 +478,7 @@ local function add_in_batches(self, list, entry_count, yield)
             break
         end
         if self.traffic then
-            self.traffic.begin()
+            self.traffic.begin() -- it collects the counts of this batch, until send() passes them to the daemon
         end
         local last_index = math.min(next_index + ENTRIES_PER_YIELD - 1, entry_count)
         local added = add_entries(self, list, next_index, last_index)
@@ -497,13 +497,13 @@ end
 --- Add this worker's counts to the dict. Counts that cannot be added now are kept for the next flush.
 -- @tparam function yield lets other requests run
 function _M:flush(yield)
-    -- At its first flush, a worker draws a number that no earlier worker has had.
+    -- At its first flush, a worker takes the next worker number from the dict.
     self.worker_number = self.worker_number or self.dict:incr("workers", 1) or 0
     if self.peers then
         collect_upstream_counters(self)
     end
-    -- Take the list of dirty entries, and put the empty list in its place. Requests that end while this function yields go into that one.
-    -- The loop below empties the taken list, so that it can be the spare list of the next flush.
+    -- Requests may end while this function yields, and must not add to the list that is being flushed. So swap that list with the empty
+    -- spare list. The loop below empties the flushed list, which makes it the spare list of the next flush.
     local list, entry_count = self.dirty_entries, self.dirty_count
     self.dirty_entries = self.spare_list
     self.spare_list = list
@@ -512,11 +512,12 @@ function _M:flush(yield)
     local added_count = add_in_batches(self, list, entry_count, yield)
     for k = 1, entry_count do
         local entry = list[k]
-        if k > added_count then -- the entry could not be added, so keep it for the next flush
-            -- Move the entry to the new list. Clear its flag first, or mark_dirty() would assume that it is there already.
+        if k > added_count then
+            -- The lock could not be taken for this entry, so put it on the new list for the next flush. mark_dirty() does that only if
+            -- is_dirty is false.
             entry.is_dirty = false
             mark_dirty(self, entry)
-        elseif not entry.is_dirty then -- adding the entry has cleared the flag, and no request has set it again during a yield
+        elseif not entry.is_dirty then -- the entry was flushed, and no request has used it since
             recycle(self, entry)
         end
         list[k] = nil
@@ -606,7 +607,8 @@ function _M.upstream_of(label)
     end
 end
 
---- Report whether the label belongs to a host, to one of its routes, or to one of their canaries.
+--- Report whether the label belongs to a virtual host, to one of its routes, or to a canary of such a route. `host` is the router's table
+-- for the host, and not its name.
 function _M.has_label(host, label)
     if _M.label(host.name) == label then
         return true
@@ -644,8 +646,8 @@ end
 function _M.workers(dict, alive)
     local live_workers, open_upgrades = 0, 0
     local last = dict:get("workers") or 0
-    -- Each reload starts workers with new, higher numbers, so the lowest numbers belong to workers that have exited. To keep this loop
-    -- short, the key "first" remembers the last of those numbers, and the next call starts there.
+    -- Each reload starts workers with new, higher numbers, so in time most numbers belong to workers that have exited. The key "first"
+    -- saves checking those again. If the workers 1 to 8 have exited and 9 is alive, it becomes 8, and the next call starts there.
     local first = dict:get("first") or 1
     local all_dead_so_far = true
     for i = first, last do

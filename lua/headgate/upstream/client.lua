@@ -23,8 +23,8 @@ local MAX_HEAD_BYTES = 64 * 1024
 -- An unwanted response body is read only so that the connection can be reused. Beyond these limits, the connection is closed instead.
 local MAX_DISCARD_BYTES, MAX_DISCARD_SECONDS = 16 * 1024, 0.05
 local BODY_CHUNK_BYTES = 16 * 1024
--- Each read creates a Lua string, which LuaJIT enters into a hash table. Long strings that differ only in a few bytes, as response heads
--- do, would collide there. So this many bytes of a head are read in chunks of SHORT_STRING_BYTES, and only the rest in large chunks.
+-- Each read creates a Lua string, which LuaJIT enters into a hash table. It hashes only a few bytes of a long string, so similar response
+-- heads would collide there. To avoid that, the first 2048 bytes of a head are read in short chunks of SHORT_STRING_BYTES.
 local SMALL_CHUNKS_UP_TO = 2048
 -- Requests with these methods always get a Content-Length, even without a body.
 local NEEDS_LENGTH = { PATCH = true, POST = true, PUT = true }
@@ -59,10 +59,11 @@ end
 -- @tparam userdata input an empty string.buffer. Afterwards it holds the bytes that were read beyond the head.
 -- @return the response, or nil and an error
 local function read_head(call, input)
+    -- bytes_read counts all bytes from the socket. bytes_searched is how much of `input` has been searched for the end of a head.
     local bytes_read, bytes_searched = 0, 0
     local is_first_response = true
     while true do
-        -- If new bytes have arrived, search them for the end of the head. `length` is only set once the head is complete.
+        -- Each pass either parses a complete head, or reads more bytes. `length` is the length of the head, once `input` has all of it.
         local length = #input > bytes_searched and response_head.length(input, bytes_searched)
         if length then
             local response = response_head.parse(input, length, call.request.wanted)
@@ -129,7 +130,7 @@ local function read_or_discard_body(call, response, input)
     if call.request.max_response_bytes then -- the caller wants the body, up to this size
         return read_body(call, response, input:get())
     end
-    -- The caller does not want the body. Read and discard it only if it has a known, small length and is still incomplete.
+    -- The caller does not want the body. Reading it just to reuse the connection is worthwhile only if its length is known and small.
     local length = not chunked and response_head.content_length(response)
     if not length then
         return false
@@ -338,18 +339,18 @@ end
 --
 -- A request must have these fields:
 --   method, host
---   head        built by call_head.lua
+--   head        the request line and the headers, as a list of strings (call_head.lua)
 --   timeout     seconds for the whole exchange. Each connect may take 5 s.
 -- These fields are optional:
 --   tls         true to use TLS
 --   keepalive   {size, requests, seconds} of the connection pool
---   wanted      the response headers to keep; see answer_head.lua
+--   wanted      the set of response headers to keep; nil keeps all
 --   body        a string, or a function that returns chunks and then nil
 --   length      the size of a body that is a function
 --   repeatable  true if the request may be sent again although it has a body
 --   max_response_bytes  read up to this many bytes of the response body into response.body
 --   sink        together with max_response_bytes: a function that receives the body in pieces instead; see client_body.lua
---   through     if set, the request goes through the internal nginx server; see send_through_nginx
+--   through     if set, the internal nginx server proxies the request, as is needed for HTTP/2 and for verified TLS
 function _M.new(deps)
     return function(upstream, request)
         local call = {

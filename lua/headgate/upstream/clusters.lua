@@ -1,9 +1,10 @@
 --- Balances an upstream whose peers (endpoints) are in several Kubernetes clusters (model.Clusters). For each request, it first
 -- chooses a cluster, and then one of that cluster's peers by the upstream's algorithm.
 --
--- A cluster is "unused" (in_use is false) if it has the weight 0 and is not a standby, which is a backup for the other clusters. That is
--- the case before or after a migration, for example. An unused cluster gets only two kinds of requests: those of its existing sticky
--- sessions, and "test requests", which select a cluster with the header Headgate-Cluster.
+-- A cluster is "unused" (in_use is false) if it has the weight 0, and is not a backup for the other clusters either. That is the case
+-- before or after a migration, for example. An unused cluster gets only two kinds of requests:
+--   - those of its existing sticky sessions
+--   - "test requests", which select a cluster with the header Headgate-Cluster
 --
 -- The balancer phase does not know about clusters. It only calls an upstream's algorithm, which picks a peer for a new client, and its
 -- affinity, which keeps a client on the same peer. attach() replaces both with versions that choose a cluster first. So upstreams with a
@@ -37,9 +38,9 @@ local function record_request(self, peer, in_session)
     local cluster = peer.cluster
     self.activity:record(cluster.name, in_session)
     if in_session and not cluster.in_use then
-        -- This request may use its session's peer, although the cluster is unused. reachable_peer_count() below must count that peer, so
-        -- flag the request in ngx.ctx. Reading ngx.ctx is slow, so also flag the upstream (self). That function then reads ngx.ctx only for
-        -- upstreams that have had such a request.
+        -- This request is allowed to use a peer in an unused cluster, so reachable_peer_count() must count that peer. The flag in ngx.ctx
+        -- tells it so. The flag in `self` only saves time: ngx.ctx is slow, and need not be read for an upstream that never had such a
+        -- request.
         self.saw_session_in_unused_cluster = true
         self.ngx.ctx.headgate_session_in_unused_cluster = true
     end
@@ -57,14 +58,14 @@ function _M:pick(upstream, ctx, pick_by_algorithm)
     local peer = self.sticky:pick(upstream, ctx, pick_by_algorithm)
     ctx.cluster = false
     if peer then
-        local in_session = self.has_sessions and not test_cluster
+        local in_session = self.has_sessions and not test_cluster -- has_sessions: the upstream is sticky by cookie or by client IP
         record_request(self, peer, in_session)
     end
     return peer
 end
 
---- Report whether a request may go to the peer of its session, and record the request if so. Only a test request for another cluster may
--- not. policy/tries.lua calls this instead of pick() on a route with session persistence, where the client's token already names the peer.
+--- Record a request whose session token already names its peer, and return true. If it is a test request for another cluster than the
+-- peer's, return false instead. On a route with session persistence, policy/tries.lua calls this in place of pick().
 function _M:resume_session(peer)
     local test_cluster = self:requested_test_cluster()
     if test_cluster and test_cluster ~= peer.cluster then
@@ -75,10 +76,11 @@ function _M:resume_session(peer)
     return true
 end
 
---- Return how many peers the current request can try. Other modules take a count of 0 to mean that the upstream is unavailable, so the
--- peers in unused clusters must be left out. Suppose that all pods of a canary are in an unused cluster. If they counted, the canary would
--- look available, and would get requests that no peer may serve. Only test requests and sticky sessions can reach such peers, so only for
--- them can the count be higher than peers_in_use, the number of peers in all other clusters.
+--- Return how many peers the current request can try. For most requests that is peers_in_use, which leaves out the peers of unused
+-- clusters. A test request or a sticky session may reach more.
+--
+-- The count matters because other modules treat an upstream with 0 peers as unavailable. Suppose that all pods of a canary are in an unused
+-- cluster. If they counted, the canary would look available, and would get requests that no peer is allowed to serve.
 local function reachable_peer_count(self)
     if self.ngx.get_phase() == "timer" then -- a timer has no request, and therefore no header and no session
         return self.peers_in_use
@@ -130,8 +132,8 @@ function _M.attach(upstream, config, previous, new_algorithm, deps)
         -- Hash rings for sticky sessions are built on first use, and faster from an earlier ring. Pass on the old cluster's rings,
         -- or, if it never built any, the rings that it had inherited.
         cluster.earlier_rings = old.rings or old.earlier_rings
-        -- Keep old versions from piling up in memory. The inherited rings refer to their peers, and these to the cluster `old`. If `old`
-        -- kept its own inherited rings, they would lead to the version before it, and so on.
+        -- Let older versions be freed. Inherited rings refer to their peers, and each peer refers to its cluster. So `cluster` keeps `old`
+        -- alive, and through old.earlier_rings it would keep all versions before `old` alive too.
         old.earlier_rings = nil
         self.by_name[cluster.name] = cluster
         if cluster.in_use then

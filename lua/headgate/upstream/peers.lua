@@ -19,7 +19,8 @@ local ipairs, pairs = ipairs, pairs
 
 -- These constants of runtime/requests.lua are re-exported for the modules that use the registry.
 local _M = {
-    -- Parts of the nginx variable $headgate_peer, by which the log phase learns that a request was admitted, or why the balancer gave up.
+    -- The balancer writes these marks into the nginx variable $headgate_peer, for the log phase. ADMITTED means that the request has passed
+    -- the upstream's concurrency limit. The other three form a suffix that says why the balancer gave up, such as "t-" for a timeout.
     ADMITTED = requests.ADMITTED, REFUSED = requests.REFUSED, TIMED_OUT = requests.TIMED_OUT,
     TOO_LARGE = requests.TOO_LARGE,
     -- The status that nginx reports for a response that is not HTTP.
@@ -29,7 +30,7 @@ local mt = { __index = _M }
 local peers_by_address = runtime_module.peers_by_address
 local NO_HTTP, EMPTY_LIST = requests.NO_HTTP, runtime_module.NONE
 
--- Counters must be renewed at least every ten minutes (shared/counters.lua).
+-- The time between two renewals of the shared counters. shared/counters.lua needs a renewal at least every ten minutes.
 local RENEW_SECONDS = 60
 -- A worker may have 10,000 upstreams, and the work for each one locks shared dicts. So long loops yield after this many items, to let
 -- requests run.
@@ -42,7 +43,8 @@ local ALL_KEYS = 0 -- For a shared dict's get_keys(), 0 means no limit.
 -- The defaults for the optional dependencies of new().
 local function noop() end
 local function single_worker() return 1 end
-local function run_only_when_called(cleanup) return cleanup end -- for `defer`: the caller gets its cleanup back, and must run it itself
+-- The default for `defer` registers nothing. It returns the cleanup, which the caller must then run itself.
+local function run_only_when_called(cleanup) return cleanup end
 
 --- Create the registry.
 -- @tparam table deps
@@ -78,8 +80,8 @@ function _M.new(deps)
             dict = deps.dict, counters = deps.counters, now = deps.now, random = deps.random,
         }),
     }
-    -- Each runtime reads this registry as runtime.registry. To save memory, the runtimes do not store that field, but inherit it from
-    -- `class`. So `class` is a copy of the methods and default values of all runtimes, with the field `registry` added.
+    -- Every runtime needs the field `registry`. To save memory, a runtime inherits that field through its metatable instead of storing it.
+    -- So copy the methods and default values of runtimes into a new class that also has this field.
     local class = { registry = self }
     for name, value in pairs(runtime_module.class) do
         class[name] = value
@@ -147,7 +149,8 @@ function _M:refresh_all_peers()
     end
 end
 
---- Apply what other workers have published: ejections, peers to watch, and retry budgets.
+--- Apply the events that other workers have published. An event announces an ejection or a retry budget, or it asks all workers to report
+-- the successes of a peer that has just failed.
 function _M:apply_events()
     local is_up_to_date = self.ejections:read_events(function(key)
         local id, address = ejections.split(key) -- The key has the form "ID|address".
@@ -183,8 +186,9 @@ function _M:finished(id, status, get)
     if not runtime then
         return
     end
-    -- Most requests have succeeded and need no work here. Process a request if its status may indicate a failure. Some runtimes must see
-    -- successful requests too (examines_all_requests), for example to decrement a count of requests in flight.
+    -- Most requests have succeeded and need no work here. A request may have failed if its status is NO_HTTP, or at least
+    -- min_examined_status (499 by default). A runtime with examines_all_requests must see successful requests too, for example to decrement
+    -- its count of requests in flight.
     if runtime.examines_all_requests or status >= runtime.min_examined_status or status == NO_HTTP then
         requests.finish(runtime, status, get)
     end

@@ -7,9 +7,6 @@
 -- with the method's hooks (authenticator.hooks) and the method's settings (authenticator.conf). An authenticator that accepts a request
 -- returns the client's claims, as in a JWT: { iss = "idp", sub = "alice" }.
 --
--- Some methods return the same claims table for all requests with the same credentials. For their authenticators, two caches hold what this
--- file derives from such a table: keys_by_claims and user_names_by_claims. For other authenticators, these fields are nil or false.
---
 -- docs/internals/pdk.md describes the request object `r`, and the hooks of a filter and of a method.
 local auth_reason = require "headgate.pdk.auth_reason"
 local text_of = require("headgate.pdk.claims").text
@@ -80,6 +77,8 @@ local function build_identity_key(authenticator, claims)
     if sub ~= "" then
         key = authenticator.key_prefix .. #iss .. ":" .. iss .. #sub .. ":" .. sub
     end
+    -- Some methods return the same claims table for all requests with the same credentials. Only their authenticators have keys_by_claims,
+    -- a cache that saves building the key again.
     if authenticator.keys_by_claims then
         authenticator.keys_by_claims[claims] = key
     end
@@ -88,6 +87,7 @@ end
 
 --- Put the user name into the access log. With several policies, this runs for each of them, and the last and most specific one wins.
 local function log_user(authenticator, claims, r)
+    -- Like keys_by_claims, this cache exists only for a method that returns the same claims table for many requests.
     local name = authenticator.user_names_by_claims and authenticator.user_names_by_claims[claims]
     if not name then
         name = user.name(claims)
@@ -265,8 +265,8 @@ end
 local function offer_forbidden_page(route, policy_conf, authenticator)
     route.show_forbidden = chain(route.show_forbidden, function(r)
         local claims = r[policy_conf.policy]
-        -- The claims may come from another method of the same policy. They come from this method exactly if they are in its cache
-        -- keys_by_claims. Every method with the hook `forbidden` has that cache.
+        -- The claims may come from another method of the same policy. So look them up in keys_by_claims, which holds only the claims that
+        -- this method has returned. Every method with the hook `forbidden` has that cache.
         local accepted_by_this_method = claims and authenticator.keys_by_claims[claims]
         return accepted_by_this_method and authenticator.hooks.forbidden(authenticator.conf, r, claims)
     end)
@@ -287,11 +287,11 @@ function _M.new(pdk)
 
     --- Build an authenticator from a table with a single key, such as { jwt = {...} }. An unknown method, for example from a newer
     -- release, raises an error, so the route fails closed.
-    local function new_authenticator(method, route, policy_conf, owner)
+    local function new_authenticator(method, route, policy_conf, level)
         local name, method_conf = next(method)
         local method_hooks = hooks_by_method[name] or error("unknown method of authentication", 0)
         if method_hooks.build then
-            method_hooks.build(method_conf, route, policy_conf, owner)
+            method_hooks.build(method_conf, route, policy_conf, level)
         end
         local reuses_claims = method_hooks.remembers -- true if the method returns the same claims table for many requests
         return {
@@ -307,10 +307,10 @@ function _M.new(pdk)
     end
 
     -- Return the authenticators of one policy. Their field `next` links them in the order in which they are tried.
-    local function build_authenticators(conf, route, policy_conf, owner)
+    local function build_authenticators(conf, route, policy_conf, level)
         local authenticators = {}
         for i, method in ipairs(policy_conf.methods) do
-            local authenticator = new_authenticator(method, route, policy_conf, owner)
+            local authenticator = new_authenticator(method, route, policy_conf, level)
             authenticators[i] = authenticator
             if i > 1 then
                 authenticators[i - 1].next = authenticator
@@ -325,16 +325,16 @@ function _M.new(pdk)
 
     -- Compile the configuration that the daemon has pushed into one function, conf.check. It checks the policies in order, and returns true
     -- as soon as one of them has sent a response.
-    -- `owner` is not an object, but a number for the level at which the policies are attached, such as the Gateway or the route.
-    function hooks.build(pushed_conf, route, owner)
+    -- `level` is a number that says where the policies are attached, such as 2 for the Gateway and 4 for the route.
+    function hooks.build(pushed_conf, route, level)
         local conf = { list = pushed_conf.list, allows_fast_path = true }
         route.claims_from = route.claims_from or {}
         for _, policy_conf in ipairs(conf.list) do
-            policy_conf.authenticators = build_authenticators(conf, route, policy_conf, owner)
+            policy_conf.authenticators = build_authenticators(conf, route, policy_conf, level)
 
-            -- Later filters need the client's claims for a policy, and route.claims_from tells them under which policy's name to find
-            -- those. This policy maps to itself. Its `heirs` map to it too: they are more specific policies without an `authenticate`
-            -- block. For example, a route's policy that only has `allow` rules uses the claims from its Gateway's policy.
+            -- Later filters ask for the client's claims by policy name. route.claims_from maps that name to the policy that authenticates
+            -- the client. For example, the route's policy "shop/admins" has only `allow` rules, and relies on the Gateway's policy
+            -- "infra/login". It is then one of the `heirs` of "infra/login", and claims_from["shop/admins"] is "infra/login".
             route.claims_from[policy_conf.policy] = policy_conf.policy
             for _, heir_name in ipairs(policy_conf.heirs or EMPTY) do
                 route.claims_from[heir_name] = policy_conf.policy

@@ -138,9 +138,8 @@ function _M.new(pdk)
         if not r.is_breaker_trial then
             circuit.count_rejection()
             r.breaker_retry_after = max(1, ceil(pause_ends - pdk.now())) -- the hook `header` sends this as Retry-After
-            -- If the route has a response cache, the client can still get a cached response. NO_BACKEND would prevent that, because the
-            -- backend's ID is part of the cache key. So keep the backend, and call lack_backend(). It sets r.cache_only and lets the
-            -- request go on: a cache hit is served, and a miss gets a 503.
+            -- A route with a response cache can still serve cached responses. The backend's ID is part of the cache key, so it must not be
+            -- replaced with NO_BACKEND. lack_backend() sets r.cache_only instead: a cache hit is then served, and a miss gets a 503.
             if r.cache then
                 return r:lack_backend("breaker-open", r.breaker_retry_after)
             end
@@ -173,8 +172,8 @@ function _M.new(pdk)
         local last_status = reached_backend(r)
             and tonumber(match(pdk.get("upstream_status") or "", "%d+$"))
         if last_status then
-            -- If a custom error page replaces the response, last_status may come from the server of that page. The backend's own
-            -- status was then saved in r.status.
+            -- If a custom error page replaces the response, last_status may be the status of the server that sent the page. r.status is set
+            -- in that case, and has the backend's own status.
             local backend_status = r.status or last_status
             -- nginx reports 502 whenever the load balancer gives up. real_status returns the intended status, such as 504 for a timeout.
             local failed = r:real_status(backend_status) >= SERVER_ERROR

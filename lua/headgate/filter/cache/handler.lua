@@ -8,10 +8,11 @@
 --   error     only if an error page is sent: calls cache.resume (see below)
 --   log       at the end: cleans up
 --
--- nginx does not tell Lua when a lookup has missed. It just runs the load balancer. To learn of that moment, cache.begin hides the ID of
--- the request's upstream, which the balancer normally reads. After a miss, the balancer finds no ID, and has to ask the cache module for
--- it. After a hit, nobody asks. So this filter calls cache.resume to put the ID back, and the log phase can count the request for its
--- upstream.
+-- nginx does not tell Lua when a lookup has missed. It just runs the load balancer. To learn of a miss, cache.begin hides the ID of the
+-- request's upstream from the balancer:
+--   - After a miss, the balancer has to ask `cache` for the ID, and `cache` puts it back.
+--   - After a hit, the balancer does not run. This filter then calls cache.resume to put the ID back, because the log phase needs it
+--     to count the request.
 local age_of = require("headgate.filter.cache.freshness").age
 local ffi = require "ffi"
 local headers = require "headgate.pdk.headers"
@@ -95,7 +96,7 @@ function _M.new(pdk)
     -- result. `lookup` is the cache state of the client's request; see hooks.arrived.
     local function on_background_update(lookup)
         local cache_status = get("upstream_cache_status")
-        if FROM_CACHE[cache_status] == false then
+        if FROM_CACHE[cache_status] == false then -- only false means that the backend has responded; nil means no cache status
             response_store.on_response(lookup, cache_status)
         end
     end
@@ -147,6 +148,7 @@ function _M.new(pdk)
         if r.body_length() ~= 0 or r.restarted or not cache.works() then
             return false
         end
+        -- cache.backend() returns the ID of the request's upstream.
         local variant = key_builder.add_route_and_variant(conf, r, cache.backend(), lookup.original_headers)
         if not variant then -- the request is not cacheable, for example because it has unverified credentials
             return false
@@ -158,6 +160,7 @@ function _M.new(pdk)
         -- After a response that could not be stored, the requests for that variant bypass the cache for a while. admits() is false then.
         local use_cache, generation = response_store.admits(lookup)
         if use_cache then
+            -- The arguments after `lookup` are the nginx cache zone to use, and the finished key.
             cache.begin(lookup, zone_map:of(conf.namespace, hash), key_builder.finish(generation))
         end
         return use_cache
@@ -221,7 +224,7 @@ function _M.new(pdk)
         -- REVALIDATED, when the backend has sent 304 and nginx reads the body from the cache.
         local needs_buffering = stored or conf.buffered or cache_status == "REVALIDATED"
         if not needs_buffering and cache.works() then
-            cache.stream()
+            cache.stream() -- makes nginx forward the response as it arrives
         end
     end
 
@@ -230,7 +233,7 @@ function _M.new(pdk)
         local lookup = r.cache
         local was_looked_up = lookup.upstream_id -- only cache.begin sets it
         local cache_status = was_looked_up and get("upstream_cache_status") or nil
-        cache.resume(lookup)
+        cache.resume(lookup) -- after a hit, the upstream's ID is still hidden
         if FROM_CACHE[cache_status] then
             cache.restore_status(lookup) -- if a stale entry has replaced a 5xx, put that status back into $upstream_status
             local stored_for = math.max(0, ngx.time() - cache.stored_at())

@@ -30,10 +30,12 @@ function _M.statuses(text)
     return set
 end
 
---- A `header` hook that restores the real status of a response. nginx reports 502 whenever the balancer gives up, even if the status should
--- be 504 because of a timeout. Most nginx locations correct that with an `error_page 502` directive. But in a location with
--- proxy_intercept_errors, the directive would also replace a backend's own 502. Such a location relies on this hook instead, unless it has
--- a custom page for 502 or 504 (see writeErrorPages in gateway/nginxconf).
+--- A `header` hook that changes a 502 to the real status, such as 504 after a timeout. nginx reports 502 whenever the balancer gives up,
+-- whatever the cause.
+--
+-- Most nginx locations make this correction with the directive `error_page 502`. But in a location with proxy_intercept_errors, that
+-- directive would also replace a 502 that the backend has sent. Such a location relies on this hook instead, unless it has a custom page
+-- for 502 or 504 (see writeErrorPages in gateway/nginxconf).
 function _M.correct_status(_, r)
     if ngx.status == BAD_GATEWAY and r:real_status(BAD_GATEWAY) ~= BAD_GATEWAY then
         ngx.status = r:real_status(BAD_GATEWAY)

@@ -1,8 +1,8 @@
 --- Implements the auth-url annotation (forwardauth.Server in Go). Like nginx's auth_request, it sends a subrequest to an authentication
 -- server, whose status decides whether the client's request `r` may pass.
 --
--- The `external` authentication method of an EdgePolicy uses this module too. Only such a policy can ask for a verified TLS connection, or
--- set conf.relays, which passes the server's own rejection or redirect on to the client.
+-- The `external` authentication method of an EdgePolicy uses this module too, and has two more options. It can have the server's TLS
+-- certificate verified. It can also set conf.relays, which passes the server's own rejection or redirect on to the client.
 --
 -- `conf` holds the settings for one server. The server is reached in one of two ways. Usually conf.upstream names its endpoints. If the
 -- URL points to a host that this gateway serves, conf.upstream is nil, and the subrequest goes directly to the backend of that URL.
@@ -78,7 +78,8 @@ end
 -- against a custom CA, so the subrequest then goes through an internal proxy in nginx, which makes the TLS connection.
 function _M.build(conf, verified_target)
     conf.verified_target = verified_target
-    -- conf.target is the template for the URL's path and query. write_target(buffer, r) expands it for a request.
+    -- conf.target is the template for the URL's path and query. write_target(buffer, r) expands it for a request, and escapes the values of
+    -- all variables except the URL_ENCODED_VARIABLES.
     conf.write_target = template.writer(conf.target, escape_for_url, URL_ENCODED_VARIABLES)
     -- A relayed response reaches the client with all its headers. In that case, headers_to_parse stays nil, which means all headers.
     if not conf.relays then
@@ -154,6 +155,7 @@ function _M.new(pdk)
         if not conf.upstream then
             target = scratch:get() -- the route lookup below needs a string
         end
+        -- If a Host header is configured for the subrequest, it replaces the hostname of the URL.
         local custom_host = conf.subrequest_headers.host and conf.subrequest_headers.host(r)
         local request = {
             method = conf.method,
@@ -170,8 +172,8 @@ function _M.new(pdk)
         local upstream_id = conf.upstream
         local err
         if not upstream_id then
-            -- This gateway serves the URL. Find the URL's route among the hosts of the Ingress class conf.class, and use that route's
-            -- upstream.
+            -- This gateway serves the URL, so use the upstream of the URL's route. own_route looks for that route in the Ingress class
+            -- conf.class. It also changes the fields target, host and tls of `request` to what the route's backend expects.
             upstream_id, err = pdk.builtin.own_route(url_host, request, r, conf.class)
         end
         local upstream = upstream_id and r:upstream(upstream_id)
@@ -193,7 +195,8 @@ function _M.new(pdk)
         end
         local request = request_or_error
         request.head = subrequest.head(conf.subrequest_headers, request, r)
-        r:permit(request, "check") -- pdk.call sends only requests with a declared purpose
+        -- pdk.call sends a request only if access control has permitted it. The purpose "check" means a call to an authentication server.
+        r:permit(request, "check")
         local response, err = pdk.call(upstream, request)
         if not response then
             return nil, err

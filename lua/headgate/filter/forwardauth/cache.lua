@@ -51,7 +51,7 @@ local function write_text(out, text)
     out:put(text, ":", #text)
 end
 
--- Append the value of an nginx variable, whatever its length.
+-- Append the value of an nginx variable. The last argument of r.append is a maximum length, and the key needs the whole value.
 local function write_variable(out, r, name)
     local part_start = #out
     r.append(out, name, math.huge)
@@ -115,9 +115,11 @@ local function identifies_user(name)
     return is_request_field or name == "remote_user" or find(name, "^ssl_client_")
 end
 
---- Return a function that writes a request's cache key. The key always has the request's headers, so requests with different credentials
--- never share a key. The user also configures a template with further variables. If the template has a credential, a variable that
--- identifies the user, it decides whether one result covers several paths:
+--- Return a function that writes a request's cache key. The key always includes the request's headers, so requests with different
+-- credentials never share a key.
+--
+-- A configured template adds further variables to the key. A variable that identifies the user counts as a credential. One result can cover
+-- several paths only if the template has a credential:
 --   "${http_authorization}"        one result for all paths
 --   "${http_authorization}${uri}"  one result for each path
 --   "${remote_addr}"               one result for each URL, because the template has no credential
@@ -158,7 +160,7 @@ function _M.key_writer(settings, write_target)
             end
             append_part_length(out, part_start)
         end
-        write_headers(out, r.header_list())
+        write_headers(out, r.header_list()) -- header_list() returns two values: the array of headers, and their count
         -- write_headers has left an entry in last_index for each header that it wrote.
         local selects_cluster = last_index["headgate-cluster"] ~= nil
         return cacheable and not selects_cluster
@@ -178,7 +180,8 @@ function _M.lifetime(lifetimes_by_status, response)
     if find(cache_control, "no%-cache") or find(cache_control, "no%-store") or find(cache_control, "private") then
         return 0
     end
-    -- The cache stores only one result for each key, so it cannot honor Vary. It tolerates only these two names in that header.
+    -- The cache stores only one result for each key, so it cannot honor Vary. A response with that header is cached only if the header
+    -- lists nothing but Accept-Encoding and Origin.
     for name in gmatch(lower(concat(headers.vary or EMPTY, ",")), "[^%s,]+") do
         if name ~= "accept-encoding" and name ~= "origin" then
             return 0
@@ -213,7 +216,7 @@ function _M:get(key, config_version)
     local text = seconds and self.dict:get(key)
     result = text and cjson.decode(text)
     if result then
-        self.worker_cache:set(key, config_version, result, min(seconds, WORKER_CACHE_TTL), #text)
+        self.worker_cache:set(key, config_version, result, min(seconds, WORKER_CACHE_TTL), #text) -- #text is the size in bytes
     end
     return result
 end

@@ -27,9 +27,8 @@ local MAX_REPORTED, MAX_ERROR_BYTES = 10, 200
 -- @treturn function the scheduler, which must be called once a second
 function _M.new(pdk, deps)
     local ngx = ngx
-    -- The daemon pushes one object named TASK_LIST with the names of all tasks, and one entry under each of those names.
-    -- pdk.setting(convert) creates a cache for such objects. cache:get(name, r.stamp) returns convert(object, name), where r.stamp is the
-    -- current version of the configuration.
+    -- The daemon pushes one object, TASK_LIST, with the names of all tasks. It also pushes one entry under each of those names. pdk.setting
+    -- creates a cache for pushed objects, which converts each object with the given function when it is first read.
     local task_names_cache = pdk.setting(function(list) return list.names end)
     local entry_cache = pdk.setting(function(entry, name)
         entry.next_run_key = "due " .. name
@@ -41,15 +40,15 @@ function _M.new(pdk, deps)
     local running = {}
 
     local function schedule_in(entry, seconds)
-        -- A task counts as due if its key is missing. So it does no harm that the key expires soon after the task has become due.
+        -- The key expires LEASE_SECONDS after the task has become due. That does no harm, because a task without a key counts as due too.
         local ttl = seconds + LEASE_SECONDS
         entry.store:set(entry.next_run_key, pdk.now() + seconds, ttl)
     end
 
     --- @return the seconds until the next run, or nil and an error
     local function call_hook(entry)
-        -- `api` is the object that the plugin's hook receives, and its methods find `state` as api[1]. They expect a request in state.r. A
-        -- task has none, so pdk.background() provides a stand-in.
+        -- `api` is the object that the plugin's hook receives. Its only element is `state`, from which its methods read. Those methods
+        -- expect a request in state.r. A task has none, so pdk.background() provides a stand-in.
         local state = { r = pdk.background(), entry = entry, settings = entry.settings, hook = "task" }
         local api = setmetatable({ state }, deps.view_mt)
         -- budget.run works like pcall, with a CPU limit. It skips the limit if the plugin's code cannot loop (`finite`).
@@ -123,7 +122,7 @@ function _M.new(pdk, deps)
         if ngx.worker.id() ~= 0 then
             return
         end
-        local r = pdk.background() -- a stand-in for a request, with the current configuration version
+        local r = pdk.background() -- a stand-in for a request; r.stamp is the current version of the configuration
         local failures, failure_count = {}, 0
         for _, name in ipairs(task_names_cache:get(TASK_LIST, r.stamp) or {}) do
             local entry = entry_cache:get(name, r.stamp)

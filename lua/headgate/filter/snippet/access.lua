@@ -1,8 +1,8 @@
 --- Enforces allow, deny, limit_except, limit_req and limit_conn from nginx configuration snippets. The daemon compiles a route's
 -- snippets into a program (model.Program in Go), which Lua interprets.
 --
--- A `scope` is a block of that program, such as a location or an `if`. program.paths is the block that holds the directives for the
--- Ingress's own paths. r.snippet is the interpreter's state for the request `r`, and r.snippet.scope is the block that it ended up in.
+-- A `scope` is one block of that program, such as a location or an `if`. The scope program.paths stands for the location of the Ingress
+-- rule itself. r.snippet is the interpreter's state for the request `r`, and r.snippet.scope is the scope whose settings apply to it.
 local match_client_ip = require("headgate.filter.snippet.variables").match_client_ip
 local original_headers = require "headgate.filter.snippet.claims" -- lets a rule read the request headers that the proxy has removed
 local rate = require "headgate.pdk.rate"
@@ -70,15 +70,18 @@ function _M.limits(pdk)
         trackers[i] = pdk.in_flight("in flight by rule " .. i)
     end
 
-    --- Return the key under which a limit_req or limit_conn rule counts this request. Return false if the rule does not count it. That is
-    -- so if the value to count by is empty, or if the rule's zone is in seen_zones, the set of zones that earlier rules have handled.
+    --- Return the key under which a limit_req or limit_conn rule counts this request. Return false if the rule does not count it, which
+    -- happens in two cases:
+    --   - The value to count by is empty.
+    --   - An earlier rule has already handled the rule's zone. seen_zones is the set of those zones.
     local function counter_key(r, limit, seen_zones)
         if seen_zones[limit.zone] then
             return false
         end
         local value = limit.key(r) or "" -- the value to count by, such as the client IP
-        -- A rule may count by a header that the proxy has removed, such as $http_x_api_key. r.snippet.original then holds a second set of
-        -- variables, with the values that the client sent. original_headers.call runs limit.key(r) again, with that set in effect.
+        -- A rule can count by a header that the proxy has removed, such as $http_x_api_key, and then gets an empty value.
+        -- r.snippet.original is set in that case. original_headers.call evaluates limit.key(r) again, with the headers that the client
+        -- sent.
         if value == "" and r.snippet.original then
             value = original_headers.call(r, limit.key)
         end
@@ -132,8 +135,7 @@ function _M.limits(pdk)
         -- limit_conn: each rule allows limit.requests requests in flight at the same time.
         for _, limit in ipairs(scope.inFlight or EMPTY) do
             local key = counter_key(r, limit, seen_zones)
-            -- Every rule takes the next tracker, even if it does not count the request. log_hook calls leave() on all trackers that were
-            -- taken.
+            -- Each rule takes the next tracker, whether or not it counts this request. log_hook releases the trackers 1 to trackers_in_use.
             state.trackers_in_use = (state.trackers_in_use or 0) + 1
             limit.store = limit.store or pdk.store("requests", r.route.made_by[NAMESPACE])
             local admitted = not key or trackers[state.trackers_in_use]:enter(limit.store, key, limit.requests)
@@ -145,12 +147,11 @@ function _M.limits(pdk)
 
     local function limit_hook(conf, r)
         local scope = r.snippet.scope
-        -- Testing `scope` alone is enough, because scopes.lua has copied the limits of the enclosing block into each block that has none of
-        -- its own. A dry run by `headgate explain` (r.explaining) is never counted.
+        -- A scope without limits of its own inherits those of its enclosing block (scopes.lua), so this test covers the outer limits too.
         local has_limits = scope.rates or scope.inFlight
-        if has_limits and not r.explaining then
-            -- A location's own limits apply in addition to those of program.paths. If `scope` is program.paths or has a copy of its limits,
-            -- seen_zones keeps them from counting the request twice.
+        if has_limits and not r.explaining then -- a dry run by `headgate explain` is never counted
+            -- Enforce the limits of `scope`, such as a location, and then those of program.paths. These can be the same limits, because
+            -- `scope` may be program.paths or inherit from it. seen_zones keeps them from counting the request twice.
             local seen_zones = {}
             return enforce_limits(r, scope, seen_zones) or enforce_limits(r, conf.program.paths, seen_zones)
         end

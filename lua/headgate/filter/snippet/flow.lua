@@ -7,10 +7,8 @@
 -- For example, the server's action "rewrite ^/old/(.*) /new/$1 last" turns /old/a into /new/a. If /new/a belongs to the same route,
 -- the locations run for that path. If it belongs to another route of the namespace, the request "restarts": the router handles it anew.
 --
--- A `scope` is one nginx block, and `conf.program` is the compiled snippet. r.snippet is the interpreter's state for the request.
--- r.snippet.scope is the block whose settings, such as the rules that change headers, later apply to the request. Every rewrite sets
--- r.snippet.needs_route_lookup, which means that the route for the new path must still be found. A function that can send a response
--- returns true if it did.
+-- A `scope` is one nginx block, and `conf.program` is the compiled snippet. r.snippet, which the functions call `state`, is the
+-- interpreter's state for the request. A function that can send a response returns true if it did.
 local access = require "headgate.filter.snippet.access"
 local actions = require "headgate.filter.snippet.actions"
 local encode = require("headgate.pdk.text").encode
@@ -36,17 +34,21 @@ local function not_found(r, why)
 end
 
 --- Run the actions of a location or of program.paths.
--- @return true if a response was sent; "last" or "break" if an action has stopped the run; otherwise nil
+-- @return the outcome, which is one of these:
+--   true             an action has sent a response
+--   "last", "break"  an action such as "rewrite /a /b last" has stopped the run with this flag
+--   nil              all actions have run
 local function enter_scope(r, scope)
     local state = r.snippet
-    state.scope = scope
+    state.scope = scope -- the settings of state.scope, such as its rules for headers, later apply to the request
     -- As in nginx, only a rewrite or an error page can lead to a location that is marked `internal`.
     if scope.internal and not state.is_internal_request then
         return not_found(r, "the path is internal")
     end
     local outcome = actions.run(r, scope)
     if outcome == "break" then
-        -- `break` makes the path final: there is no new lookup, and the annotation rewrite-target no longer applies.
+        -- Every rewrite sets needs_route_lookup, because the new path may belong to another route. But `break` makes the path final: there
+        -- is no new lookup, and the annotation rewrite-target no longer applies.
         state.needs_route_lookup = false
         r.keeps_path = true
     end
@@ -73,12 +75,12 @@ local function enter_locations(conf, r)
         elseif state.needs_route_lookup then -- the location has rewritten the path
             return false
         end
-        -- Choose the location's allow/deny list. If a limit_except block applies to the request's method, its list wins. Otherwise take
-        -- own_access, the list that is written in the location itself.
+        -- Find the location's own allow/deny list. For a method that a limit_except block restricts, that is the list in this block. For
+        -- any other method, it is own_access, the list that is written directly in the location.
         local list = access.list_for_method(r, location) or location.own_access
         if not location.proxies then
-            -- Without proxy_pass, the request ends here: with 403 if the client is denied, or else with 404. The route's access checks will
-            -- not run, so a list that the location inherits from an outer block (location.access) must be checked now too.
+            -- Without proxy_pass, the request ends here, with 403 if the client is denied and otherwise with 404. The route's access checks
+            -- will not run. So if the location has no list of its own, check the one that it inherits, location.access.
             return access.reject_if_denied(r, list or location.access)
                 or not_found(r, "the location of this path has no backend")
         end
@@ -106,10 +108,9 @@ local function run_path(conf, r)
     end
     state.groups = r.captures or state.groups -- $1 and so on refer to the route's own regex, if it has one
     local outcome = enter_scope(r, program.paths)
-    -- A rewrite normally leads to a new route lookup. There is one exception, on a route with the annotation rewrite-target
-    -- (route.rewrite). That annotation acts like a last action of the block: "rewrite <the route's regex> <target> break". If the snippet's
-    -- own rewrite has no flag such as `last`, nginx would go on to that action. If the route's regex matches the new path too, the action
-    -- applies, and its `break` cancels the lookup.
+    -- A rewrite without a flag needs no route lookup if the annotation rewrite-target (route.rewrite) applies to the new path too. For
+    -- example, the route "/app/(.*)" has that annotation, and its snippet rewrites /app/old to /app/new. The route's regex still matches,
+    -- so the request stays on this route. nginx would do the same, because the annotation acts like a final rewrite with the flag `break`.
     local rewritten_without_flag = state.needs_route_lookup and not outcome
     if rewritten_without_flag and r.route.rewrite then
         local still_matches = r:recapture() -- matches the route's regex against the new path, and updates the captures
@@ -129,15 +130,15 @@ local function namespace_and_name(route)
     return match(route.label, "\n([^/\n]*)/([^\n]*)")
 end
 
---- Hand the request back to the router, which will send it to `route`. If both routes belong to the same Kubernetes object, the
--- interpreter's state is carried over, and the restarted request has it as r.carried. The caller has already checked that both are in the
--- same namespace.
+--- Hand the request back to the router, which will send it to `route`. The caller has checked that `route` is in the same namespace as the
+-- current route.
 local function restart(r, route)
     -- Reject a rewritten path that has a dot segment or a NUL byte.
     if find(r.path .. "/", "/%.%.?/") or find(r.path, "%z") then
         return r:answer(BAD_REQUEST, "bad-request")
     end
     local _, name = namespace_and_name(route)
+    -- If both routes belong to the same Kubernetes object, carry the interpreter's state over. The restarted request has it as r.carried.
     local carried_state = name == r.route.made_by[NAME] and r.snippet or nil
     -- The path is decoded, so escape "%" and "?" to keep the router from interpreting them again.
     return r:restart(encode(r.path, "[%%?]"), carried_state)

@@ -35,8 +35,8 @@ local hosts = routing.hosts -- hosts:peek(name, stamp) returns a host with its r
 
 local request_ids = request_id.new({ set = variables.set, nginx = ffi.C })
 
--- The next two functions call the C functions behind ngx.now and ngx.req.start_time directly, because LuaJIT cannot compile the tail calls
--- in which those Lua wrappers end. For the same reason, both functions store their result in a variable before they return it.
+-- request_age and request_start call the C functions behind ngx.now and ngx.req.start_time directly. Those Lua wrappers end in a tail call,
+-- which LuaJIT cannot compile. To avoid a tail call of their own, both functions store their result in a variable before they return it.
 
 --- Return the wall-clock seconds since the current request began.
 local function request_age()
@@ -51,9 +51,9 @@ local function request_start()
     return seconds
 end
 
--- The metrics of a route or an upstream are stored under one string, which is called its label. For example, a route's label
--- "shop.example.com\nshop/web\nweb\n80" has its hostname, its Ingress, and the name and port of its Service. The metrics module calls
--- is_label_in_use below to find the metrics of deleted routes and upstreams, and drops them. The next two functions are its helpers.
+-- The next three functions let the metrics module drop the metrics of deleted routes and upstreams. It stores the metrics of each under one
+-- string, the "label". For example, the label "shop.example.com\nshop/web\nweb\n80" has a route's hostname, its Ingress, and the name and
+-- port of its Service.
 
 --- has_gateway_route(hostname, label) reports whether a route with this label exists on any listener of a Gateway.
 local has_gateway_route = gateway_hosts.label_finder({

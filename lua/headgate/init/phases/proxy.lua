@@ -36,12 +36,13 @@ local filters = filtering.filters
 
 local _M = {}
 
---- The rewrite_by_lua handler that runs after a failed try on a route with a backend policy.
+--- The rewrite_by_lua handler for a 502 or 504 that nginx has generated on a route with a backend policy. It either sends the error to the
+-- client, or lets nginx try again.
 _M.retry = policy_tries.retry
 
---- The balancer_by_lua handler of a self-test, which serves no client traffic. When a backend drops a keepalive connection, most nginx
--- builds retry the request without counting that try against its limit. This is the "spare try". The self-test finds out whether this build
--- grants it, or whether the balancer must ask for it.
+--- The balancer_by_lua handler of a self-test, which serves no client traffic. If a backend closes a keepalive connection just as a request
+-- is sent, the request needs a "spare try", which does not count against its limit of tries. Most nginx builds grant that by themselves.
+-- The self-test finds out whether this build does, or whether the balancer must ask for it.
 _M.balance_retry = spare_try.balance
 
 -- By default, a request on a Gateway API route is not retried after a read timeout. If the administrator has configured the retries, that
@@ -132,11 +133,10 @@ _M.call, _M.end_call = calls.server({
 _M.error_page = filters.error
 
 --- The rewrite_by_lua handler for a 500 that nginx generated. It responds with 507 if the request body ran out of disk space. nginx.conf
--- calls it only if that space is limited, so body_space is not nil. reasons.exit sends a status, and records a failure reason for the logs
--- and metrics.
+-- calls it only if that space is limited, so body_space is not nil.
 function _M.failed()
     if body_space:lacked_room() then
-        return reasons.exit(ngx, 507, "no-body-space")
+        return reasons.exit(ngx, 507, "no-body-space") -- sends the status, and records the reason for the logs and metrics
     end
     return reasons.exit(ngx, 500, failures.determine_reason(500))
 end

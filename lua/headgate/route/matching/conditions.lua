@@ -10,8 +10,9 @@ local concat, ipairs = table.concat, ipairs
 local _M = {}
 
 local NONE = {}
--- The daemon sends a header or query condition as a list, such as { "version", "=", "2" }. VALUE is the text that the user wrote. If
--- matching needs another form of it, such as a regex whose end is anchored, that form follows as MATCH_VALUE.
+-- The daemon sends a header or query condition as a list, such as { "version", "=", "2" }. These are the indexes in that list. VALUE is the
+-- text that the user wrote. MATCH_VALUE is optional, and replaces VALUE for matching. For a regex, for example, it is the pattern with an
+-- anchor at its end.
 local NAME, OPERATOR, VALUE, MATCH_VALUE = 1, 2, 3, 4
 local EQUALS, IS_PRESENT, MATCHES_REGEX = "=", "", "~" -- the operators
 --- The ngx.re options: anchor at the start, use PCRE's JIT, and compile once. The daemon has already anchored the end.
@@ -41,8 +42,8 @@ end
 
 -- Return the value of a query parameter. matcher.args(name) parses the whole query into a table, which is cached in matcher.query.
 local function read_parameter(matcher, name)
-    -- matcher.args(name) leaves out all parameters with very long names (span.LONG, which is 128 bytes, or more), except for `name` itself.
-    -- A table that was cached for another name may therefore lack a long `name`, so parse the query again in that case.
+    -- A parsed query leaves out the parameters whose names have span.LONG (128) bytes or more, except for the one name that was passed to
+    -- matcher.args. So the cached query may lack a long `name`, and must be parsed again for it.
     if not matcher.query or #name >= span.LONG then
         matcher.query = matcher.args(name)
     end

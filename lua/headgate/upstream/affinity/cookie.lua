@@ -7,8 +7,8 @@
 --                                 upstreams use the same cookie name, so the canary marks its values with 8 characters of its own.
 --   <key>|<hash of backend name>  ingress-nginx's format. It is always accepted, and is written if deps.compatible is set (see _M.new).
 
--- self.get(variable) reads an nginx variable as a Lua string. self.get(variable, without_copy) may return a "span" instead, which is a view
--- of nginx's memory with the methods of a string. That is faster for long values.
+-- A "span" is a view of nginx's memory that has the methods of a string. With without_copy as its second argument, the function that reads
+-- nginx variables (`get`) may return a span instead of a Lua string. That is faster for long values.
 local without_copy = require("headgate.ffi.span").of
 
 local concat, tonumber = table.concat, tonumber
@@ -20,9 +20,9 @@ local mt = { __index = _M }
 local DEFAULT_NAME = "INGRESSCOOKIE"
 -- headgate's values have 16 bytes, and ingress-nginx's about 60.
 local MAX_VALUE_BYTES = 128
--- The position of the mark's last character: "~" and 8 more.
+-- In "~<mark><key>", the mark has 8 characters, so it ends at this position.
 local MARK_END = 9
--- Limits for the examination of User-Agent: of the whole header, and of the text after a browser's name.
+-- The search for a browser in User-Agent reads at most 512 bytes of the header, and at most 64 bytes after a name such as "Chrome/".
 local MAX_AGENT_BYTES, MAX_VERSION_BYTES = 512, 64
 
 --- Create the cookie jar of an upstream: the object that reads and sets its sticky cookie.
@@ -62,7 +62,7 @@ end
 
 --- Report whether a cookie value is in ingress-nginx's format and belongs to the given upstream. The canary filter uses this to keep a
 -- session with the upstream that has started it.
--- @tparam table upstream an upstream of the load balancer. If it uses a sticky cookie, upstream.affinity.jar is its result of _M.new.
+-- @tparam table upstream an upstream of the load balancer. If it uses a sticky cookie, upstream.affinity.jar is its cookie jar.
 function _M.is_for(upstream, value)
     local jar = upstream.affinity and upstream.affinity.jar
     local separator = jar and value:find("|", 1, true)

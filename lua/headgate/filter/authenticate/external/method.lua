@@ -12,7 +12,7 @@ local credentials = require "headgate.pdk.credentials"
 local has_dot_segments = require("headgate.pdk.target").has_dot_segments
 local rejection_header_edits = require("headgate.filter.forwardauth.ext_authz").rejection_header_edits
 
-local _M = { title = "the consent of an authentication server" }
+local _M = { title = "the consent of an authentication server" } -- completes messages such as "the client needs ..."
 
 local function split_commas(text)
     local list = {}
@@ -74,8 +74,8 @@ function _M.new(pdk)
         if conf.server.relays and has_dot_segments(r.get("request_uri"), r.get("uri")) then
             result = AMBIGUOUS_PATH
         else
-            -- The gateway has removed credential headers, such as an API key, from the request. with_disclosed puts back the headers that
-            -- this policy's server may see, then calls auth_client.check(conf.server, r) to ask the server, and then removes them again.
+            -- The gateway has removed credential headers, such as an API key, from the request. This policy's server is allowed to see some
+            -- of them. with_disclosed restores those while it calls auth_client.check(conf.server, r), which asks the server.
             result = credentials.with_disclosed(r, conf.policy, auth_client.check, conf.server)
         end
         -- Save the result for the other hooks. It is keyed by conf, because a route can have several external methods.
@@ -89,9 +89,10 @@ function _M.new(pdk)
         return nil, has_failed
     end
 
-    -- Respond in place of the error that hooks.refuse has proposed. A client that has merely not signed in (has_failed is false, see
-    -- identify) is redirected to the sign-in page, if there is one. Otherwise the server's rejection is relayed, if the policy asks for
-    -- that. If neither applies, this hook returns nothing, and the client gets the proposed error.
+    -- Respond in place of the error that hooks.refuse has proposed. has_failed is the second result of hooks.identify.
+    --   - If the client has merely not signed in, and there is a sign-in page, redirect to that page.
+    --   - Otherwise, if the policy relays rejections, send the server's own response.
+    --   - Otherwise return nothing, so that the client gets the proposed error.
     function hooks.sign_in(conf, r, has_failed)
         if conf.server.signIn and not has_failed then
             return r:redirect(conf.server.fill_sign_in(r), 302) -- fill_sign_in expands the variables in the sign-in URL

@@ -113,7 +113,8 @@ function _M.new(providers)
         if type(token) ~= "string" or token == "" then
             return nil, { why = "the ID token is missing" }
         end
-        -- The last argument supplies conf.failures, the store with which providers.verify rate-limits clients that send invalid tokens.
+        -- The last argument holds the options of providers.verify. `conf` has the only option that is needed here: `failures`, the store
+        -- that rate-limits clients that send invalid tokens.
         local token_claims, why, status = providers.verify(provider, token, { conf.clientID }, r, conf)
         if not token_claims then
             -- The status is 401 for a bad token, and 429 or 503 if the token could not be checked. An unknown signing key also gives
@@ -155,7 +156,7 @@ function _M.new(providers)
         for _, name in ipairs(conf.accessTokenClaims) do
             wanted[name] = token_claims[name]
         end
-        add_extra_claims(user, wanted)
+        add_extra_claims(user, wanted) -- no email is passed, so email_verified is not copied if the user already has an address
     end
 
     --- Call the userinfo endpoint, which responds with JSON or with a signed JWT.
@@ -191,6 +192,7 @@ function _M.new(providers)
     end
 
     --- Add the claims from the userinfo endpoint to a user.
+    -- @tparam table previous the user's existing session; for a new login, a table without `claims`
     -- @treturn table|nil a failure, if a login cannot go on without userinfo
     local function add_userinfo(conf, provider, r, token, user, previous)
         local claims, failure = fetch_userinfo(conf, provider, r, token, user.claims.sub)
