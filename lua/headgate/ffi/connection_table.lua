@@ -2,8 +2,8 @@
 --
 -- The table is a C array with one "slot" per connection. This module finds the Service that uses a slot as follows:
 --   1. Overload protection gives each Service a number, such as 7. That number is called the Service's "account".
---   2. When it admits a request to that Service, it sets log.account = -7 in the log structure of the client's connection.
---      The number is negated because the field is really a timestamp of nginx, in which a negative value is harmless.
+--   2. When it admits a request to that Service, it writes -7 into the log structure of the client's connection. We call the field
+--      log.account, but to nginx it is a timestamp. The number is negated, because a negative timestamp does no harm there.
 --   3. nginx shares that log structure with each backend connection that it opens for the request.
 --   4. census() scans the table, and counts every connection whose log holds -7 towards account 7.
 -- Nothing has to be cleaned up when the request ends. See docs/design/overload.md.
@@ -12,8 +12,8 @@
 -- state. So the constructor can use neither upvalues nor ngx.
 -- @param shape the layout of the table in this nginx build, which is measured when the worker starts:
 --   connection_bytes  the size of one slot
---   tail_offset       the offset in bytes of a connection's later fields (headgate_connection_tail). We declare
---                     ngx_connection_t as two structs, because the offset of its later fields depends on the nginx build.
+--   tail_offset       where the "tail" of a connection begins, in bytes. The middle of ngx_connection_t depends on the nginx build, so we
+--                     declare the fields before it as headgate_connection, and the fields after it as headgate_connection_tail.
 --   reusable_flag     the bit that marks an idle client, which nginx may close at any time
 --   cycle_shift       by how many bytes the fields of ngx_cycle are shifted from our declaration
 --   capacity          how many connections the worker has file descriptors for
@@ -123,8 +123,8 @@ return function(shape, trusted_cidrs)
     --- Report whether a connection is a stream of an idle HTTP/3 client. Each HTTP/3 stream takes a slot, and a client keeps about
     -- five control streams open even while it is idle. nginx frees them when it closes that client to make room.
     local function is_stream_of_idle_client(c)
-        -- Despite its name, c.ssl[0] is not the TLS state here: an nginx with QUIC keeps the pointer to the QUIC stream at that offset.
-        -- Make sure that the connection really is a stream, which has the type SOCK_STREAM and points back to its connection.
+        -- c.ssl covers two pointers. In an nginx with QUIC, the first points to the QUIC stream, and the second to the TLS state. A real
+        -- stream has the type SOCK_STREAM, and points back to its connection.
         local stream = cast(QUIC_STREAM, c.ssl[0])
         if c.type ~= SOCK_STREAM or stream == nil or stream.connection ~= c then
             return false
@@ -141,7 +141,7 @@ return function(shape, trusted_cidrs)
     --   "incomplete"  from a client whose request has not been admitted to a Service yet: for example, the client is still in the TLS
     --                 handshake, or is sending headers
     --   "receiving"   from a client whose request has been admitted, but whose body is still arriving. An HTTP/2 connection with an
-    --                 account always has this kind, because the state of its streams is not visible here.
+    --                 admitted request is always "receiving", because the state of its streams is not visible here.
     --   "idle stream" a control stream of an idle HTTP/3 client
     --   "client"      from any other client
     local function kind_of(slot)
@@ -160,7 +160,7 @@ return function(shape, trusted_cidrs)
         end
         local request = cast(REQUEST, c.log.context.request)
         if request == nil then
-            return "receiving" -- HTTP/2: only the logs of the streams point to requests
+            return "receiving" -- an HTTP/2 connection: its requests belong to its streams, which are not in the table
         elseif request.write_event_handler == nil then
             -- nginx sets that handler only after it has read a request's headers, so it is still reading them. The account is left over
             -- from an earlier request on this keep-alive connection.
@@ -190,7 +190,7 @@ return function(shape, trusted_cidrs)
         local ip = ip_of(client)
         account.total = account.total + 1
         account.clients[ip] = (account.clients[ip] or 0) + 1
-        if client.sent <= CONTINUE_RESPONSE_BYTES then
+        if client.sent <= CONTINUE_RESPONSE_BYTES then -- nginx has sent this client nothing, or only "100 Continue"
             account.waiting = account.waiting + 1
         end
     end

@@ -4,9 +4,9 @@
 -- The module reads nginx's C structs through the FFI. It finds the connections in nginx's tree of timers, which is sorted by deadline:
 -- a connection that waits for a peer has a timer for its timeout, and so does an idle keepalive connection.
 --
--- A "request key" is a request's memory address as a Lua number. Callers can keep a key across a yield, but the request behind it may be
--- freed. So a caller first passes its keys to list_waiting(), which returns those that are still valid. request_at() then turns a valid key
--- into the `request` that the other functions take.
+-- A "request key" is a request's memory address as a Lua number. A caller may keep keys across a yield, but must check them afterwards:
+--   1. list_waiting(keys) returns the keys whose requests still exist and wait for a peer.
+--   2. request_at(key) turns one of those into the `request` that the other functions take.
 --
 -- Several functions return their result through a local variable, to avoid a tail call that LuaJIT cannot compile.
 local bit = require "bit"
@@ -16,8 +16,10 @@ local new_array = require "headgate.ffi.array"
 require "headgate.ffi.variable" -- declares ngx_http_get_variable
 
 local C, band, cast, tonumber = ffi.C, bit.band, ffi.cast, tonumber
--- For each group of C declarations, whether it matches the running nginx, and so may be used. This file needs three groups: `upstream` for
--- requests to peers, `variable` for nginx variables, and `overload`, which is named after another feature, for the flags of a connection.
+-- Our declarations of nginx's C structs may be used only if they match the running nginx. That is checked for each group of structs:
+--   fits.upstream  requests to peers
+--   fits.variable  nginx variables
+--   fits.overload  the flags of a connection; the group is named after overload protection, which also reads them
 local fits = layout.fits
 
 local _M = {}
@@ -75,9 +77,9 @@ local function connection_of(node)
     return connection
 end
 
--- The stack for the in-order walk of nginx's timer tree. stack[depth] is the current node, and the entries below it are its unvisited
--- ancestors. The stack is a C array, because a Lua table would allocate an object for each pointer. 128 entries are enough for any
--- red-black tree that fits into memory.
+-- The stack for the in-order walk of nginx's timer tree. stack[depth] is the current node, and stack[0] to stack[depth - 1] are the
+-- ancestors that still have to be visited. It is a C array, because a Lua table would allocate an object for each pointer. 128 entries are
+-- enough for any red-black tree that fits into memory.
 local stack = ffi.new("headgate_timer_node *[128]")
 
 --- Walk the timers in the order of their deadlines. For each timer that belongs to a connection, call describe(connection, argument),
@@ -94,9 +96,9 @@ local function collect_from_timers(describe, argument, from_deadline, limit)
     local previous_deadline = 0
     local depth = 0
     stack[0] = C.headgate_timer_tree.root
-    while depth > 0 or stack[0] ~= sentinel do
+    while depth > 0 or stack[0] ~= sentinel do -- until the current subtree is empty, and no ancestor is left to visit
         if stack[depth] == sentinel then
-            -- The left subtree is done, so visit the node above it, and continue with that node's right subtree.
+            -- The current subtree is empty. So visit the nearest ancestor on the stack, and continue with that ancestor's right subtree.
             depth = depth - 1
             local deadline = tonumber(stack[depth].key)
             -- Never stop between two timers with the same deadline. The next batch would start at that deadline, and visit the first timer
@@ -173,7 +175,7 @@ local function describe_idle(connection, idle_flag)
         return nil -- nginx has proxied no request over it, so it is an idle socket of Lua code (a cosocket)
     end
     if connection.ssl[0] ~= nil or connection.ssl[1] ~= nil then
-        return nil -- a TLS connection; the nginx build decides which of the two words holds the TLS state
+        return nil -- a TLS connection; its TLS state is in ssl[1] if nginx was built with QUIC, and in ssl[0] otherwise
     end
     if band(connection.read.flags, C.HEADGATE_TIMER_SET) == 0 or connection.read.timer.key <= C.ngx_current_msec then
         return nil -- the idle timeout is not running, or has already passed
@@ -294,7 +296,7 @@ end
 
 --- @treturn string such as "10.0.0.1:80"
 function _M.peer_address(request)
-    -- peer.address covers three fields of nginx: [0] is sockaddr, [1] is socklen, and [2] is name, which points to the address as text.
+    -- Our declaration has one array, peer.address, for three fields of nginx: sockaddr, socklen and name. [2] is name, the address as text.
     local name = cast(TEXT, request.upstream.peer.address[2])
     return name ~= nil and ffi.string(name.data, name.len) or ""
 end

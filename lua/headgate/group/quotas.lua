@@ -32,9 +32,9 @@ local HOST_ID_DIGITS, KEY_BYTES = 16, 8
 -- Splits a file name of the form NAME.HOST_ID, such as "shop.addresses.0123456789abcdef", into these two parts.
 local HOST_FILE_PATTERN = "^([%w-]+%.%l+)%.(" .. ("%x"):rep(HOST_ID_DIGITS) .. ")$"
 
---- Turn an 8-byte key from _M:key() into the 16-byte key that the counter files expect, by repeating it. A file stores only the first 8
--- bytes of a key, but needs all 16 to find it again. With repetition, the stored 8 bytes determine all 16. So list() can send them to
--- another host, which can use them as the key in its own files.
+--- Turn an 8-byte key from _M:key() into the 16-byte key that the counter files expect, by writing it twice. A file uses the second half to
+-- find the key's slot, but stores only the first half. Because the halves are equal, list() can send the stored half to another host, which
+-- restores the whole key from it.
 local function expand_key(key)
     return key .. key
 end
@@ -91,9 +91,9 @@ function _M:store(file, key, count, period_end, now)
         return 0, err
     end
     if file_is_full then
-        -- Storing this key has evicted another one, so this key too may have been evicted earlier, and previous_count cannot be trusted.
-        -- Suppose that a host reported 500, the key was evicted, and the host now reports 501. previous_count is 0, but NAME.others already
-        -- includes the 500. Adding 501 would count those twice, so assume the smallest possible increase.
+        -- In a full file, keys evict each other, so previous_count may be 0 for a key that was counted before. Suppose that a host reported
+        -- 500, the key was evicted, and the host now reports 501. NAME.others already includes the 500, so an increase of 501 would count
+        -- them twice. Assume the smallest possible increase instead.
         return 1
     end
     return count - previous_count
@@ -161,8 +161,8 @@ function _M:list(page, max_bytes, cursor, excluded_host_ids, now)
     if next_offset then
         return file .. ":" .. next_offset
     end
-    -- This file is finished. No file is called "FILE~", but that name sorts directly after FILE. So with this cursor, the next call starts
-    -- at the beginning of the following file.
+    -- This file is finished. The next call starts at the first file whose name is not before the name in the cursor. Appending "~" gives a
+    -- name that sorts just after this file, so the next call starts with the following file.
     return file .. "~:0"
 end
 

@@ -2,8 +2,8 @@
 -- Backends trust these headers, so clients must not be able to forge them.
 --
 -- This module removes three kinds of headers:
---   1. Headers whose name is in a configured list. For most requests, nginx.conf removes these, and Lua can skip them. Lua must remove
---      them if any proxy is trusted, or if the request's nginx location sets its own headers.
+--   1. Headers whose name is in a configured list. Usually nginx.conf removes these. Lua must do it in two cases: a trusted proxy is
+--      configured, or the request's nginx location sets its own headers.
 --   2. Headers that start with one of PREFIXES. nginx.conf cannot match a prefix, so these always need Lua.
 --   3. Look-alikes, such as X_Real_IP, which a CGI backend cannot tell from X-Real-IP.
 -- _M.new handles the first two kinds, and _M.clear_lookalikes handles the third kind.
@@ -14,7 +14,7 @@ local byte, ffi_string, sub = string.byte, ffi.string, string.sub
 
 local _M = {}
 
--- Every prefix must begin with "x" or have "s" as its second letter, because may_have_prefix relies on that.
+-- may_have_prefix knows only two patterns: "x" as the first letter, and "s" as the second, as in "ssl-". A new prefix must fit one of them.
 local PREFIXES = {
     "x-forwarded-", "x-auth-request-", "x-webauth-", "x-authentik-", "x-pomerium-claim-",
     "x-remote-extra-", "ssl-client-", "x-ssl-client-", "x-amzn-mtls-",
@@ -54,11 +54,11 @@ local function normalize_name(name)
 end
 _M.dashed = normalize_name -- the name under which other modules call it
 
---- Build a predicate for reserved headers, which are the headers that backends trust. They are the names below, the configured names, and
--- all names with one of PREFIXES.
+--- Return a function that recognizes reserved headers, which are the headers that backends trust. Reserved are a few fixed names, the
+-- configured names, and all names with one of PREFIXES.
 -- @tparam table names the configured header names, in lower case
--- @treturn function is_reserved(normalized_name, sent_name). For example, is_reserved("x-real-ip", "x_real_ip") is true, so x_real_ip
---   is a look-alike of a reserved header. sent_name, the client's spelling in lower case, is optional.
+-- @treturn function is_reserved(normalized_name, sent_name). The optional sent_name is the client's spelling, in lower case. For example,
+-- is_reserved("x-real-ip", "x_real_ip") is true.
 function _M.reserved(names)
     local reserved_names = {
         ["x-real-ip"] = true, ["x-scheme"] = true, ["x-request-id"] = true,
@@ -71,8 +71,8 @@ function _M.reserved(names)
         listed[name] = true
     end
     return function(normalized_name, sent_name)
-        -- A configured name may itself contain "_". If it is "api_key", then a header api_key is the real header, although it looks like a
-        -- variant of api-key. Return false, so that clear_lookalikes keeps it.
+        -- A configured name may itself contain "_", such as "api_key". A header with exactly that spelling is the real header, and no
+        -- look-alike. Return false, so that clear_lookalikes keeps it.
         if listed[sent_name] then
             return false
         end
@@ -108,10 +108,10 @@ end
 --   list    returns the request headers as a C array, and their number; see header_list.lua
 --   trusts  true if any trusted proxy is configured
 -- @treturn function remove(prefixes_only, r)
---   prefixes_only  true to skip the configured names, because nginx.conf removes them. That implies that no proxy is trusted.
+--   prefixes_only  true to skip the configured names, because nginx.conf removes them; never true if a trusted proxy is configured
 --   r              the request object that receives the removed values, or nil
--- remove() visits every header anyway, so it also answers an unrelated question for its caller. It returns true if the request certainly
--- has none of the headers Upgrade, X-Request-ID, X-Forwarded-For and X-Forwarded-Host. nginx then need not search for them.
+-- The result of remove() has nothing to do with forged headers. Since it visits every header anyway, it saves its caller a second search:
+-- it returns true if the request certainly has no Upgrade, X-Request-ID, X-Forwarded-For or X-Forwarded-Host.
 function _M.new(deps)
     local get_variable, clear_header, list_headers = deps.get, deps.clear, deps.list
     -- A fingerprint combines the length and the first letter of a name. It rules out most headers without creating a Lua string.
@@ -124,7 +124,7 @@ function _M.new(deps)
     return function(prefixes_only, r)
         -- Keep all headers if the request comes from a trusted proxy.
         if deps.trusts and not prefixes_only and get_variable("headgate_trusted") == "1" then
-            return false -- the headers have not been visited, so the request may have any of the four
+            return false -- the request may have one of those four headers, because nothing was searched
         end
         local headers, n = list_headers()
         local no_special_headers = true -- none of Upgrade, X-Request-ID, X-Forwarded-For and X-Forwarded-Host so far

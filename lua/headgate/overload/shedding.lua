@@ -17,14 +17,15 @@ local _M = {}
 --- The Retry-After of a refused request, in seconds.
 _M.RETRY_AFTER = 5
 
--- These are shares of the worker's connections. Each Service has two allowances. The one for requests that wait for a response applies
--- first, so that a hung Service is stopped before a healthy one with many WebSockets notices anything.
+-- The four thresholds below are shares of the worker's connections that are busy. Each Service has two allowances: one for its waiting
+-- requests, and one for all its connections. The first applies earlier, so that a hung Service is stopped before a healthy one with many
+-- WebSockets notices anything.
 local LIMIT_WAITING_FROM = 0.75 -- from here on, a Service's waiting requests are limited
 local LIMIT_TOTAL_FROM = 0.80 -- from here on, all connections of a Service are limited
 local CEILING = 0.90 -- from here on, only Services without any connection are admitted
 local REFUSE_ALL_FROM = 0.96 -- the rest is for the control socket, timers and the 503s themselves
 
--- These shares of the worker's connections decide when the cached census is replaced.
+-- A census is expensive, so it is cached. These shares of the worker's connections decide when it is replaced.
 local MAX_CENSUS_DRIFT = 1 / 32 -- the census is outdated if the number of busy connections has changed by more than this
 local LARGE_ACCOUNT = 1 / 16 -- an account above this size is refused without a new census
 local MANY_ADMITTED = 1 / 256 -- above this many newly admitted connections, the census is too imprecise to decide a close case
@@ -46,10 +47,11 @@ local function dominant_client(usage, is_trusted)
     return nil
 end
 
---- Return a function(namespace) that gives the starting allowance for each Service of a namespace. That is the allowance at the moment when
--- shedding begins. It is chosen so that a namespace gains nothing by spreading its load over many Services:
---   * In the namespace with the most connections, it is the usage of the worker's largest Service.
---   * In every other namespace, it is the total usage of the namespace with the most connections.
+--- Return a function(namespace) that gives the starting allowance of each Service in a namespace. That is its allowance at the moment when
+-- shedding begins. A namespace must gain nothing by spreading its load over many Services. So the result depends on which namespace has the
+-- most connections:
+--   * The Services of that namespace start at the usage of the worker's largest Service.
+--   * All other Services start at the total usage of that namespace.
 --
 -- For example, namespace A has ten Services with 60 connections each, and namespace B has one Service with 150. The Services of A start at
 -- 150, and the Service of B starts at 600. All allowances then shrink by the same factor. A's Services reach theirs at 40 % (60 of 150),
@@ -118,17 +120,19 @@ function _M.new(deps)
     end
     self.census = recent_census
 
-    --- Return how many connections one Service may hold. `load` is the number of busy connections that cannot be closed to make room. The
-    -- allowance is unlimited until the load reaches `threshold` (a share, such as 0.75). From there it falls quadratically, from the
-    -- starting allowance to a single connection at CEILING. For example, in a worker with 1000 connections and a starting allowance of 400,
-    -- it is 400 at a load of 750, 100 at 825, and 1 at 900.
+    --- Return how many connections one Service may hold. `load` is the number of busy connections that cannot be closed to make room.
+    --
+    -- The allowance is unlimited until the load reaches `threshold`, such as 0.75 of the capacity. From there it falls quadratically, from
+    -- the starting allowance to a single connection at CEILING. For example, take a worker with 1000 connections and a starting allowance
+    -- of 400. The allowance is 400 at a load of 750, 100 at 825, and 1 at 900.
     local function allowance(load, threshold, starting_allowance)
         if load < threshold * capacity then
             return math.huge
         end
         local headroom = CEILING * capacity - threshold * capacity -- 150 in the example
         local share_left = max(0, CEILING * capacity - load) / headroom
-        -- Start with at least the headroom, so that nothing is refused at the threshold if all Services are small.
+        -- If all Services are small, so is the starting allowance. Raise it to the headroom, so that nothing is refused right at the
+        -- threshold.
         return max(1, max(starting_allowance, headroom) * share_left ^ 2)
     end
 
@@ -165,7 +169,8 @@ function _M.new(deps)
         end
         local fits_in_best_case = is_below_allowances(account_id, 0, 0)
         local usage = census.accounts[account_id] or NO_USAGE
-        -- A large account over its allowance is refused at once. A small account may only have had a short peak, so it is counted again.
+        -- If a large account is over its allowance even in the best case, refuse it without a new census. A small account may only have had
+        -- a short peak at the time of the census, so count it again.
         if not fits_in_best_case and usage.total > capacity * LARGE_ACCOUNT then
             return false
         end
@@ -222,9 +227,11 @@ function _M.new(deps)
         end
     end
 
-    -- A request is admitted twice: before its filters run, and before it goes to the backend. Filters need protection too, because they
-    -- can wait, for example for a hung authentication server. The two steps have separate accounts, so that requests still reach the
-    -- cache filter while the Service's backend hangs.
+    -- A request is admitted twice: before its filters run, and before it goes to the backend. Filters need protection too, because they can
+    -- wait, for example for a hung authentication server.
+    --
+    -- The two steps have separate accounts. So while a Service's backend hangs, its requests still reach the filters, and can get a
+    -- response from the cache.
     self.admit_to_filters = new_admission_check()
     self.admit_to_backend = new_admission_check()
 

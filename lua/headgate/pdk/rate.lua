@@ -17,11 +17,12 @@ local _M = {}
 local MICROSECONDS = 1e6
 -- The store's TTLs have millisecond resolution, and a TTL of 0 would mean "never expire".
 local MIN_TTL = 0.001
--- A key should expire when its bucket is empty, but may normally be late by this much. fill() deletes a key that is later than that.
+-- A key should expire at the moment when its bucket is empty. If it still exists this much later, its expiry has failed, and fill() deletes
+-- it.
 local MAX_EXPIRY_DELAY = 0.01 * MICROSECONDS
 
--- Hosts that share a limit learn each other's counts with a delay, so together they may "overfill" a client's bucket: they allow more
--- requests than fit into it. Two more keys per client deal with that. Their names are the client's key plus a suffix.
+-- Hosts that share a limit learn each other's counts with a delay. Together they may therefore allow more requests than fit into a client's
+-- bucket, which is called an "overfill". To handle that, a client has two more keys. For the client key "a", they are "a!" and "a/".
 --
 -- The first key marks a recent overfill. Its value is the number of hosts that share the limit.
 local OVERFILLED_SUFFIX = "!"
@@ -54,8 +55,9 @@ end
 -- @tparam number now the monotonic time in microseconds
 -- @treturn number|nil the new level; nil if the store has no room
 local function fill(store, key, step, level_before, now)
-    -- The key should have expired at level 0. But the store expires keys by the wall clock, while `now` is monotonic. If the wall clock
-    -- is set back by an hour, the key stays, and its level sinks to minus one hour. Delete it, or the client could spend that as a burst.
+    -- A level well below 0 means that the key has not expired on time. The store expires keys by the wall clock, while `now` is monotonic.
+    -- So if the wall clock is set back by an hour, the key stays, and its level sinks to minus one hour. Delete the key, or the client
+    -- could send an hour's worth of requests at once.
     if level_before < -MAX_EXPIRY_DELAY then
         store:delete(key)
     end
@@ -93,7 +95,7 @@ end
 -- Hosts learn each other's counts with a delay. Suppose that 4 hosts each see room for 10 requests, and together allow 40. The bucket is
 -- then overfilled, all hosts reject the client until it has drained, and the cycle of a burst and a long pause repeats.
 -- So after an overfill, and while the bucket is at least half full, a request must also fit into a small local "pacing" bucket.
--- That bucket allows twice this host's fair share, which is 2/4 of the rate in the example.
+-- With 4 hosts, a host's fair share is a quarter of the rate. The pacing bucket allows twice that share, which is half of the rate.
 local function take_from_pacing_bucket(store, key, bucket, requests_ahead, now)
     local is_half_full = 2 * requests_ahead * bucket.step >= bucket.depth
     if not is_half_full then
@@ -103,14 +105,14 @@ local function take_from_pacing_bucket(store, key, bucket, requests_ahead, now)
     if not host_count then -- no recent overfill
         return true
     end
-    local pacing_step = bucket.step * host_count / 2
+    local pacing_step = bucket.step * host_count / 2 -- with 4 hosts, a request costs twice as much as in the main bucket
     local fits = try_take(store, key .. PACING_SUFFIX, pacing_step, pacing_step + PACING_BURST, now)
     return fits
 end
 
 --- Add the requests that another host has allowed. This may overfill the bucket, in which case the client has to wait longer.
--- @tparam table report the other host's requests: report.step is the microseconds that they add together, and report.depth is the
---   bucket's depth
+-- @tparam table report the other host's requests. report.step is their sum in microseconds, such as 300,000 for three requests at 10 per
+-- second. report.depth is the bucket's depth.
 -- @tparam number now_seconds the monotonic time
 -- @tparam number host_count the number of hosts that are currently counting
 function _M.charge(store, key, report, now_seconds, host_count)

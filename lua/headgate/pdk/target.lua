@@ -19,7 +19,7 @@ local gsub, match, put = string.gsub, string.match, span.put
 local _M = {}
 
 local QUESTION_MARK, SLASH = byte("?"), byte("/")
-local KEEP_WHOLE_PATH = { to = "", prefix = "" } -- a change for text() that replaces an empty prefix with nothing
+local KEEP_WHOLE_PATH = { to = "", prefix = "" } -- replaces the prefix "" with "", so that the whole path counts as the rest
 
 -- The percent-encoding of each byte that clients may send unescaped, but that must be escaped for the backend. Other bytes map to false.
 local ESCAPES = {}
@@ -54,8 +54,8 @@ end
 
 --- Return the decoded path that nginx is about to send to the backend, whichever filter has set it.
 function _M.final_path(r)
-    -- Read the target that send() has stored, if any. send() normally appends it to $hg_pool, where it starts at the first slash. In a dry
-    -- run of `headgate explain` (r.explaining), send() stores it in $headgate_target instead.
+    -- If a filter has set a target with _M.send, it is the part of $hg_pool from the first slash on. A dry run of `headgate explain`
+    -- (r.explaining) has it in $headgate_target instead. Without a target, the backend gets $uri.
     local target = r.explaining and r.get("headgate_target") or ""
     if target == "" then
         target = match(r.get("hg_pool") or "", "/.*")
@@ -70,8 +70,8 @@ end
 -- @param target the target as the client sent it ($request_uri), with or without the query
 -- @param path the decoded and normalized path ($uri)
 function _M.has_dot_segments(target, path)
-    -- Shortcut: removing a segment shortens the path. So none was removed if the two are equal, or if the target's query begins right after
-    -- as many bytes as the normalized path has.
+    -- Shortcut: removing a segment shortens the path, so nothing was removed if the length is unchanged. For example, the target "/a/b?x=1"
+    -- has its "?" right after the 4 bytes of the path "/a/b".
     if target == path or target:byte(#path + 1) == QUESTION_MARK then
         return false
     end
@@ -130,8 +130,10 @@ local function append_escaped(out, text)
     put(out, text:sub(from))
 end
 
---- Append the part of the path that follows the replaced prefix. That part is either empty or begins with one slash. raw_path is the path
--- as the client sent it, and `path` is its decoded and normalized form. prefix_length counts bytes of `path`.
+--- Append the part of the path that follows the replaced prefix, such as "/a%2Fb" for "/old/a%2Fb" and the prefix "/old".
+-- @param raw_path the path as the client sent it
+-- @param path the decoded and normalized path
+-- @tparam number prefix_length the length of the prefix within `path`
 local function append_remainder(out, raw_path, path, prefix_length)
     if prefix_length >= #path then
         return
@@ -149,7 +151,7 @@ local function append_remainder(out, raw_path, path, prefix_length)
     end
     -- Keep the client's encoding.
     out:put("/")
-    if raw_path == path then -- nothing was encoded, so the rest starts right after the prefix and its slash
+    if raw_path == path then -- nothing was encoded, so the slash is at prefix_length + 1, and the rest starts one byte later
         append_escaped(out, raw_path:sub(prefix_length + 2))
     else
         append_escaped(out, skip_decoded_bytes(raw_path, prefix_length))

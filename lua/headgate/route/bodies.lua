@@ -22,22 +22,22 @@ int statvfs(const char *path, headgate_disk *disk);
 ]])
 
 local KIB = 1024
---- A body up to this size reserves no space. The limit on temporary files bounds the number of such bodies.
+--- A body up to this size reserves no disk space. The limit on temporary files (FILES_SHARE) bounds how many such bodies are on the disk.
 _M.SMALL = 64 * KIB
 -- A body up to this size is assumed to fit into the memory buffer, and to need no file.
 local IN_MEMORY_BYTES = KIB
 -- Temporary files get half of a worker's file descriptors, and connections the other half.
 local FILES_SHARE = 1 / 2
--- A host's share of the temporary files that the other hosts leave free.
+-- A host may have this share of the temporary files that the other hosts leave free.
 local HOST_FILES_SHARE = 4 / 5
 -- A body of unknown length first reserves 1 MiB, because most are small. If it gets longer, grow() extends the reservation.
 local UNKNOWN_LENGTH_BYTES = KIB * KIB
--- A host's share of the space that other hosts leave free. Bodies that can be streamed instead get
--- less, so that they leave room for those that cannot.
+-- A host may reserve this share of the disk space that the other hosts leave free.
 local HOST_SHARE = 4 / 5
+-- The lower share for a body that could be streamed instead. It leaves room for the bodies that must be buffered.
 local STREAMABLE_SHARE = 1 / 2
--- The share of all hosts of a namespace together. Without it, each of a namespace's hosts could take 80 % of what is left, so four hosts
--- would get 80 + 16 + 3.2 + 0.6 = 99.8 %.
+-- The same kind of limit for all hosts of a namespace together. Without it, each of those hosts could take 80 % of what is left, so four
+-- hosts would get 80 + 16 + 3.2 + 0.6 = 99.8 %.
 local NAMESPACE_SHARE = 9 / 10
 local DISK_RESERVE_DIVISOR = 20 -- 1/20 of the disk always stays free
 -- The reserved space is counted in KiB, in counters that all workers share. These are their keys:
@@ -48,7 +48,7 @@ local DISK_RESERVE_DIVISOR = 20 -- 1/20 of the disk always stays free
 --   "responses/NAMESPACE"  the responses of one namespace
 local ALL, RESPONSES = "bodies", "responses"
 local NAMESPACE_PREFIX = "uploads/"
--- A response of unknown length gets this part of the available space. Most need far less.
+-- A response of unknown length reserves this share of the space that is available to its namespace. Most need far less.
 local UNKNOWN_RESPONSE_SHARE = 1 / 32
 -- Keys in the shared dict `meta`, from which the status report is built.
 local LARGEST_USER, DISK_FULL = "largest body user", "body disk full"
@@ -84,10 +84,10 @@ function _M.new(deps)
         request_key = deps.place,
         can_release = deps.can_release, watch = deps.watch_growth, meta = deps.meta,
         reservation_count = 0, -- of uploads, responses and files together
-        -- The reservations of uploads, in parallel tables that are indexed by the request key. That avoids allocating a table for each
-        -- request. reserved_kib has the size of a reservation, and the next three tables have the shared counters to which it was added.
-        -- `outgrown` is true if the body was aborted because it has outgrown the available space.
-        reserved_kib = {}, total_counters = {}, host_counters = {}, namespace_counters = {}, outgrown = {},
+        -- The reservations of uploads. To avoid allocating a table for each request, every property has its own table, by request key.
+        reserved_kib = {}, -- the size of the reservation
+        total_counters = {}, host_counters = {}, namespace_counters = {}, -- the three shared counters to which that size was added
+        outgrown = {}, -- true if the upload was aborted because its body has outgrown the available space
         response_reservations = {}, -- by request key
         -- This worker's contribution to each counter.
         worker_kib = {},
@@ -97,7 +97,7 @@ function _M.new(deps)
 end
 
 -- Change this worker's part of a shared counter. A counter is nil if the shared memory had no free slot for it.
-local function add(self, counter, kib)
+local function add_to_counter(self, counter, kib)
     if counter then
         self.worker_kib[counter] = (self.worker_kib[counter] or 0) + kib
         self.counters:set(counter, self.worker_kib[counter])
@@ -147,17 +147,17 @@ local function grow(self, request_key, bytes, complete)
         local total_counter = self.total_counters[request_key]
         local host_counter = self.host_counters[request_key]
         local namespace_counter = self.namespace_counters[request_key]
-        add(self, total_counter, kib - previous_kib)
-        add(self, namespace_counter, kib - previous_kib)
-        add(self, host_counter, kib - previous_kib)
+        add_to_counter(self, total_counter, kib - previous_kib)
+        add_to_counter(self, namespace_counter, kib - previous_kib)
+        add_to_counter(self, host_counter, kib - previous_kib)
         if fits and not complete then
             fits = not exceeds_share(self, total_counter, host_counter, HOST_SHARE)
                 and not exceeds_share(self, total_counter, namespace_counter, NAMESPACE_SHARE)
         end
         if not fits then -- the upload is aborted and its file is freed at once, so release the whole reservation now
-            add(self, total_counter, -kib)
-            add(self, namespace_counter, -kib)
-            add(self, host_counter, -kib)
+            add_to_counter(self, total_counter, -kib)
+            add_to_counter(self, namespace_counter, -kib)
+            add_to_counter(self, host_counter, -kib)
         end
         self.reserved_kib[request_key] = fits and kib or 0
         self.outgrown[request_key] = not fits or nil -- nil instead of false, so that the table has no entry
@@ -214,7 +214,7 @@ local function reserve_space(self, host, length, share, route)
     local request_key = self.request_key()
     if self.reserved_kib[request_key] then
         return true -- already reserved by reserve_streamable()
-    elseif length > self.free_disk_bytes() * share then
+    elseif length > self.free_disk_bytes() * share then -- the share also applies to the space that is really free on the disk
         self.meta:safe_set(DISK_FULL, true, DISK_FULL_SECONDS)
         return false
     end
@@ -227,14 +227,14 @@ local function reserve_space(self, host, length, share, route)
     local host_counter = self.counters:find(ALL .. "/" .. host)
     local namespace_counter = route and self.counters:find(NAMESPACE_PREFIX .. namespace_of(route))
     -- Add first and check afterwards, so that two workers cannot both take the last free space.
-    add(self, total_counter, kib)
-    add(self, namespace_counter, kib)
-    add(self, host_counter, kib)
+    add_to_counter(self, total_counter, kib)
+    add_to_counter(self, namespace_counter, kib)
+    add_to_counter(self, host_counter, kib)
     if exceeds_share(self, total_counter, host_counter, share)
         or exceeds_share(self, total_counter, namespace_counter, NAMESPACE_SHARE) then
-        add(self, total_counter, -kib)
-        add(self, namespace_counter, -kib)
-        add(self, host_counter, -kib)
+        add_to_counter(self, total_counter, -kib)
+        add_to_counter(self, namespace_counter, -kib)
+        add_to_counter(self, host_counter, -kib)
         return false
     end
     self.reserved_kib[request_key] = kib
@@ -246,8 +246,8 @@ local function reserve_space(self, host, length, share, route)
     return true
 end
 
---- Return the size limit for a body. That is the route's own limit (max_bytes) if it has one. Otherwise the default limit applies, but only
--- in the default nginx location (profile is nil). A route with a profile has a location of its own, whose limit is not known here.
+--- Return the size limit for a body: the route's own limit (max_bytes), or else the default limit. The default limit does not apply to a
+-- route with a `profile`. Such a route has an nginx location of its own, whose limit is not known here.
 -- @treturn number|nil bytes; nil if no limit is known
 local function size_limit(self, max_bytes, profile)
     if max_bytes then
@@ -300,7 +300,7 @@ local function release_response(self, request_key)
     local reservation = self.response_reservations[request_key]
     if reservation then
         for _, counter in ipairs(reservation.counters) do
-            add(self, counter, -reservation.kib)
+            add_to_counter(self, counter, -reservation.kib)
         end
         self.response_reservations[request_key] = nil
         self.reservation_count = self.reservation_count - 1
@@ -343,7 +343,7 @@ function _M:reserve_response(namespace, max_bytes, length)
     self.response_reservations[request_key] = { kib = kib, counters = { total_counter, responses_counter, namespace_counter } }
     self.reservation_count = self.reservation_count + 1
     for _, counter in ipairs(self.response_reservations[request_key].counters) do
-        add(self, counter, kib)
+        add_to_counter(self, counter, kib)
     end
     self.counters:fence() -- a memory barrier, so that the sum below includes other workers' reservations
     if sum(self, responses_counter) > response_budget then -- other workers have reserved at the same moment
@@ -383,9 +383,9 @@ function _M:release()
     release_file(self, request_key)
     local kib = self.reserved_kib[request_key]
     if kib then
-        add(self, self.total_counters[request_key], -kib)
-        add(self, self.host_counters[request_key], -kib)
-        add(self, self.namespace_counters[request_key], -kib)
+        add_to_counter(self, self.total_counters[request_key], -kib)
+        add_to_counter(self, self.host_counters[request_key], -kib)
+        add_to_counter(self, self.namespace_counters[request_key], -kib)
         self.namespace_counters[request_key] = nil
         self.reserved_kib[request_key] = nil
         self.total_counters[request_key] = nil

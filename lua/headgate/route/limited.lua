@@ -1,15 +1,15 @@
---- Ensures that a pod really sees no more load than its Service's concurrency limit allows. For that, this module picks special
--- nginx locations and connection pools, which gateway/nginxconf/limited.go generates.
+--- Chooses the nginx location and the connection pool for a request to a Service with a concurrency limit. Counting requests is not enough
+-- to protect a pod, for two reasons:
 --
--- Most applications finish a request even if the client has left. So a limited request is served in a location that keeps waiting for the
--- response after the client has left. The request then keeps counting against the limit.
---
--- Some servers, such as Apache prefork, also spend a thread on each idle connection. So a worker that has used up its share of the limit
--- sends further requests through a pool without keepalive.
+--   1. Most applications finish a request even if the client has left. So the request is served in a "_limited" location, which keeps
+--      waiting for the response. The request then keeps counting against the limit.
+--   2. Some servers, such as Apache prefork, also spend a thread on each idle connection. So the workers divide the limit among them. With
+--      a limit of 100 and 32 workers, each keeps 3 connections alive, and sends further requests through a pool without keepalive.
 --
 -- HTTP/2 backends need neither measure, because they do cancel requests, and their idle connections are cheap.
 --
--- A "profile" is a set of nginx settings, and has a location of the same name. Its variant for limited requests ends in "_limited".
+-- A "profile" is a set of nginx settings, and has a location of the same name. gateway/nginxconf/limited.go generates the "_limited" copy
+-- of each location, and the pools.
 local find = string.find
 
 local _M = {}
@@ -55,9 +55,9 @@ function _M.new(config, upstreams)
         return has_limits(route.backend, stamp)
     end
 
-    --- Choose the location for a route with filters. Filters pick the backend only after entering the location,
-    -- so we use the limited location if any backend of the route has a limit.
-    -- @tparam string profile the name of the route's normal location, or of its streaming copy (uploads.lua)
+    --- Choose the location for a route with filters. Its backend is not known yet, because the filters pick it after entering the location.
+    -- So use the "_limited" copy if any backend of the route has a limit.
+    -- @tparam string profile the name of the location that would otherwise serve the request
     -- @treturn string|nil nil if the normal location should be used
     function self.location_for_filters(route, profile, stamp)
         if not speaks_http2(route) and may_reach_limits(route, stamp) then
@@ -66,7 +66,7 @@ function _M.new(config, upstreams)
         return nil
     end
 
-    --- Choose the location for a request whose upstream is already known to have a limit.
+    --- Choose the location for a request whose backend has already been picked, and has a concurrency limit.
     -- @tparam string|nil profile the name of the route's normal location; nil for "location /"
     -- @tparam number length of the request body
     -- @treturn string|nil nil if the normal location should be used
@@ -76,8 +76,8 @@ function _M.new(config, upstreams)
         elseif profile then
             return "@" .. profile .. "_limited"
         end
-        -- nginx checks Content-Length against the limit only in "location /". Leave a body that is too large there, so that nginx rejects
-        -- it.
+        -- "location /" enforces the default size limit for bodies, but its "_limited" copy does not. So leave a body that is too large in
+        -- "location /", where nginx rejects it.
         local too_large = config.default_body_limit > 0 and length > config.default_body_limit
         if too_large then
             return nil
@@ -85,7 +85,7 @@ function _M.new(config, upstreams)
         return "@headgate_limited"
     end
 
-    --- Choose the pool without keepalive that has the route's protocol.
+    --- Choose the pool without keepalive for a connection that must be closed after the request. It has the same protocol as route.pool.
     -- @treturn string|nil nil if the protocol is neither HTTP nor HTTPS, and so has no such pool
     function self.pool(route)
         if not route.pool then

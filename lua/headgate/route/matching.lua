@@ -25,7 +25,7 @@ local MAX_NAME_BYTES = 253
 
 --- @tparam table deps
 --   hosts     hosts:get("hostname/listener", stamp) returns a host that the daemon has pushed; stamp is the configuration's version.
---             If the host exists but cannot be loaded, it returns nil and true ("broken").
+--             A second result of true means that the host is "broken": it exists, but cannot be loaded.
 --   re_find   works like ngx.re.find
 --   get       reads an nginx variable
 --   args      returns the query parameters; see ffi/query.lua
@@ -68,7 +68,8 @@ local function find_and_cache_host(self, listener, name, stamp)
         self.stamp = stamp
     end
     if #name > MAX_NAME_BYTES then
-        -- The name is too long to be a hostname, but a wildcard can still match its end. Do not cache it.
+        -- The name is too long to be a hostname, but a wildcard can still match its end. So search only its last MAX_NAME_BYTES bytes, and
+        -- do not cache it.
         return find_wildcard_host(self, listener, name, #name - MAX_NAME_BYTES + 1)
     end
     local host, broken = self.hosts:get(name .. "/" .. listener, stamp)
@@ -100,8 +101,8 @@ end
 -- result is cached in the host until the configuration changes.
 local function next_less_specific_host(self, host)
     if host.less_specific_stamp ~= self.stamp and host.name ~= "" then
-        -- Start the search after the "*." of a wildcard host, or it would find that same host again. For other hosts, start at byte 2, as
-        -- find_and_cache_host does.
+        -- For *.example.com, start at byte 3, after the "*.", or the search would find the same host again. For any other host, start at
+        -- byte 2, because a wildcard stands for at least one character.
         local from = sub(host.name, 1, 1) == "*" and 3 or 2
         host.less_specific, host.less_specific_broken = find_wildcard_host(self, host.listener, host.name, from)
         host.less_specific_stamp = self.stamp
@@ -147,24 +148,24 @@ local function match_prefix(self, host, path)
     return nil
 end
 
---- Return the position of the first regex rule that matches and has a lower position than `best`, or else `best`. `best` is the position of
--- the matching prefix rule, or nil if there is none.
-local function match_regex(self, host, path, best)
-    -- host.regex has a { pattern, position } for each regex rule, sorted by position. Without an index, try each element in turn. A host
-    -- with many regexes has an index, which returns only the elements that may match, in the same order.
-    local list, regex_index = host.regex, host.regex_index
+--- Return the position of the first regex rule that matches, if that rule takes precedence over the matching prefix rule. Otherwise return
+-- prefix_position, the position of that prefix rule, which is nil if there is none.
+local function match_regex(self, host, path, prefix_position)
+    -- host.regex has a { pattern, position } for each regex rule, sorted by position. Normally each of them is tried in turn. A host with
+    -- many regexes has a regex_index, which skips those that cannot match, and keeps the order.
+    local regex_rules, regex_index = host.regex, host.regex_index
     local search = regex_index and regexes.begin(regex_index, path)
-    for i = 1, #list do
-        local candidate = i -- an index into `list`
+    for i = 1, #regex_rules do
+        local candidate = i -- which element of host.regex to try next
         if regex_index then
             candidate = regexes.next(search, path, self.path_find, REGEX_OPTIONS)
         end
-        local regex = candidate and list[candidate]
+        local regex = candidate and regex_rules[candidate]
         if not regex then -- the index has no more candidates
             break
         end
         local pattern, position = regex[1], regex[2]
-        if best and position > best then
+        if prefix_position and position > prefix_position then
             break
         end
         local found, _, err = self.path_find(path, pattern, REGEX_OPTIONS)
@@ -177,7 +178,7 @@ local function match_regex(self, host, path, best)
             return position
         end
     end
-    return best
+    return prefix_position
 end
 
 --- Report whether a rule without a regex matches a path. The rule's type is "exact", "prefix" or "beginning". Unlike "prefix", the type
@@ -200,7 +201,8 @@ _M.covers = covers
 -- rule for "/", which may have no login. So the daemon replaces the invalid rule by a placeholder, which rejects every request that the
 -- invalid rule might have matched. host.placeholders lists the positions of the placeholders, in ascending order.
 -- @tparam table|nil winner the rule that would otherwise win; only a placeholder from the same namespace can override it
--- @tparam number|nil winner_position the winner's position; nil if there is no winner, or if it belongs to a less specific host
+-- @tparam number|nil winner_position the winner's position in this host; a placeholder must come before it. It is nil if there is no
+-- winner, or if the winner belongs to a less specific host.
 local function find_placeholder(self, host, path, winner, winner_position)
     local positions = host.placeholders
     for i = 1, #positions do
@@ -218,9 +220,9 @@ local function find_placeholder(self, host, path, winner, winner_position)
     return nil
 end
 
---- Return a rule for a path that a filter serves itself, such as a login callback. These paths are in host.paths.exact, and not in
--- host.exact, which has the users' own rules. router.lua has already searched host.paths.exact of the most specific host, so this function
--- is called only for less specific hosts.
+--- Return a rule for a path that a filter serves itself, such as a login callback, or nil. host.paths.exact has these paths, whereas
+-- host.exact has the users' own rules. This is needed only for less specific hosts: for the request's own host, router.lua has already
+-- looked there.
 local function find_filter_path_rule(host, path)
     local position = look_up(host.paths.exact, path)
     return position and { type = "exact", path = path, route = host[position] }
@@ -341,7 +343,7 @@ end
 --- Find the route for the current request.
 -- @tparam table host a result of host()
 -- @treturn table|nil the route
--- @treturn nil the regex captures, which Gateway API routes never have
+-- @treturn nil always; router.lua returns the captures of a regex in this place, and Gateway API routes have none
 -- @treturn string|nil an error message if matching has failed
 function _M:match(host, path)
     -- Fast path: host.single_route is set if every request of the host goes to that one route.

@@ -5,11 +5,10 @@
 --   - An "interruptible" match has callouts in its pattern, at which PCRE calls us back. We then read the clock, and abort the match
 --     if the time is used up.
 -- For a short subject, we try a fast match first. If it hits its limit, or if the subject is long, we run an interruptible match.
---
--- The "shape" of a pattern is the result of analyzing it: whether it is anchored, how many repeats such as * and + it has, and a copy
--- of the pattern with callouts inserted.
 local cache = require "headgate.route.regex_cache"
 local pcre = require "headgate.ffi.pcre"
+-- shape_of(pattern) analyzes a pattern, or returns nil if it cannot. The resulting "shape" says whether the pattern is anchored, and how
+-- many repeats such as * and + it has. It also has a copy of the pattern with callouts inserted.
 local shape_of = require("headgate.route.regex_shape").of
 
 local find, floor, format = string.find, math.floor, string.format
@@ -22,7 +21,7 @@ local _M = {}
 local CPU_CLOCK_AFTER_MS = 1
 local CPU_CLOCK_INTERVAL_MS = 1 -- callouts read the CPU clock at most this often
 -- The CPU time that a request may use in regexes after its first CPU_CLOCK_AFTER_MS. A fast match takes up to 3 ms and cannot be
--- interrupted, so it can overrun each of these two limits. The worst case is thus 1 + 3 + 10 + 3 = 17 ms, which stays below 20 ms.
+-- interrupted. So the first 1 ms can become 4 ms, and these 10 ms can become 13 ms. The worst case, 17 ms, stays below 20 ms.
 local MAX_CPU_MS = 10
 local TOO_SLOW = "the regular expressions took more than " .. MAX_CPU_MS .. " ms for one request"
 local TOO_MANY_STEPS = "a regular expression took too many steps for one request; "
@@ -41,8 +40,9 @@ local RECURSION_LIMIT = "(*LIMIT_RECURSION=4000)"
 
 --- Compute the step limit of a fast match, so that the match compares at most MAX_COMPARED_BYTES.
 --
--- In one step, each repeat may scan the whole subject. For example, "^/a.*" has one repeat and is 5 bytes long, so a step compares at most
--- (1 + 1) * 256 + 5 = 517 bytes. Its limit is 1,500,000 / 517 = 2901 steps.
+-- In one step, each repeat may scan the whole subject. The estimate adds one more scan of the subject, and the length of the pattern. For
+-- example, "^/a.*" has one repeat and is 5 bytes long, so a step compares at most 2 * 256 + 5 = 517 bytes. Its limit is 1,500,000 / 517 =
+-- 2901 steps.
 --
 -- An unanchored pattern is tried at each of up to 256 starting positions, and PCRE grants the full limit to every position. The limit of
 -- such a pattern is therefore 256 times lower. The option "a" anchors a pattern, as "^" does.
@@ -62,7 +62,7 @@ end
 -- @treturn table with these functions:
 --   run(subject, pattern, options)  returns the compiled regex, which holds the captures, and the number of captures.
 --                                   It returns nil if there is no match, and nil and a message after an error.
---   timed(phase)                    wraps the routing handler, function(scheme), so that each request starts with a full budget
+--   timed(handler)                  wraps the routing handler, so that each request starts with a full budget
 --   restart()                       resets the budget of the current request
 function _M.new(deps)
     local data_of, request_key = deps.data_of, deps.request_key
@@ -80,17 +80,17 @@ function _M.new(deps)
         end
     end
 
-    --- Add the time since the clocks were last read to the request's totals. The call that crosses CPU_CLOCK_AFTER_MS only takes the first
-    -- reading of the CPU clock, because there is no earlier one to subtract.
+    --- Add the time since the clocks were last read to the request's totals. CPU time counts only after wall_used has reached
+    -- CPU_CLOCK_AFTER_MS. The call in which that happens takes the first reading of the CPU clock, and later calls add the difference.
     local function add_elapsed(now)
         local was_measuring_cpu = wall_used >= CPU_CLOCK_AFTER_MS
         wall_used = wall_used + now - last_wall_reading
         last_wall_reading = now
         if wall_used >= CPU_CLOCK_AFTER_MS then
-            local before = last_cpu_reading
+            local previous_cpu_reading = last_cpu_reading
             last_cpu_reading = cpu()
             if was_measuring_cpu then
-                cpu_used = cpu_used + (last_cpu_reading - before)
+                cpu_used = cpu_used + (last_cpu_reading - previous_cpu_reading)
             end
         end
     end
@@ -149,7 +149,7 @@ function _M.new(deps)
             return nil, TOO_SLOW
         end
         local entry = get_cache_entry(pattern, options)
-        local regex = #subject <= SHORT_SUBJECT_BYTES and entry.fast
+        local regex = #subject <= SHORT_SUBJECT_BYTES and entry.fast -- false if no fast match is possible
         local result = regex and timed_run(engine.run, regex, subject)
         -- `result` is the number of captures after a match, NO_MATCH, or an error code, which is lower than NO_MATCH. Fall back to an
         -- interruptible match if no fast match was possible, or if it has ended in an error, such as hitting the step limit.
@@ -172,10 +172,10 @@ function _M.new(deps)
         current_request = 0
     end
 
-    function self.timed(phase)
+    function self.timed(handler)
         return function(scheme)
             self.restart() -- a new request often reuses the key of the previous request
-            return phase(scheme)
+            return handler(scheme)
         end
     end
 

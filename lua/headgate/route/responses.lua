@@ -1,5 +1,5 @@
---- Sends the responses that the gateway makes itself: errors and redirects. Sending a response ends the request, so in nginx the
--- call that sends it never returns. The results that say "a response was sent" only matter in tests, whose fake nginx does return.
+--- Sends the responses that the gateway makes itself: errors and redirects. In nginx, a call that sends a response ends the request, and
+-- never returns. The fake nginx of the tests does return, so some functions here return true after sending, to stop their caller.
 
 -- Passing as_span to `get`, which reads an nginx variable, returns a long value as a span (a pointer and a length) instead of copying it
 -- into a Lua string.
@@ -79,30 +79,31 @@ function _M.new(deps)
 
     --- Redirect a request that came over http to https, unless its path is exempt.
     -- @tparam table redirect_settings the route's redirect settings, such as the status code
-    -- @tparam string name the request's hostname; used if $headgate_host has no usable hostname
+    -- @tparam string fallback_host the hostname for the Location header if $headgate_host is not usable
     -- @tparam number config_version the version of the configuration from which the settings are read
     -- @treturn boolean true if a response was sent
-    local function redirect_to_https(redirect_settings, name, path, scheme, config_version)
-        -- The caller passes the scheme "forwarded" if a trusted proxy may be in front. $headgate_scheme then has the client's scheme.
+    local function redirect_to_https(redirect_settings, fallback_host, path, scheme, config_version)
+        -- If a trusted proxy may be in front, the connection's scheme can differ from the client's. The caller then passes "forwarded" in
+        -- place of "http" or "https", and $headgate_scheme has the client's scheme.
         if scheme == "forwarded" then
             scheme = get("headgate_scheme")
         end
         if scheme ~= "http" then
             return false
         end
-        local settings = deps.settings:get("global", config_version) or {}
-        if redirect.exempt(path, settings.noTLSRedirect) then
+        local global_settings = deps.settings:get("global", config_version) or {}
+        if redirect.exempt(path, global_settings.noTLSRedirect) then
             return false
         end
         -- redirect.name returns nil for a hostname that is not fit for a Location header.
-        local host = redirect.name(get("headgate_host") or "") or redirect.name(name)
+        local host = redirect.name(get("headgate_host") or "") or redirect.name(fallback_host)
         if not host then
             -- Fail closed. Otherwise a malformed Host header would get the page served without TLS.
             send_error(400, "bad-request")
             return true
         end
         local target = get("request_uri", as_span)
-        send_redirect(redirect.location(redirect_settings, host, target, settings.redirectPort), redirect_settings.status)
+        send_redirect(redirect.location(redirect_settings, host, target, global_settings.redirectPort), redirect_settings.status)
         return true
     end
 

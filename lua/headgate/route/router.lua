@@ -2,8 +2,8 @@
 -- and delegates Gateway API hosts to matching.lua.
 --
 -- To find the host, the router tries the exact name, then the wildcard for the first label (*.shop.test for www.shop.test), and then the
--- catch-all host "". To find the route, it tries an exact path, the longest prefix, and then the regexes in order. User input is only
--- compared or compiled as a regex, never run as code.
+-- catch-all host "". To find the route, it normally tries an exact path, then the longest prefix, and then the regexes in order. User input
+-- is only compared or compiled as a regex, never run as code.
 --
 -- A host is an array of routes, and host.paths leads from a path to a position in that array. For example:
 --
@@ -13,9 +13,9 @@
 --       regex = { { "^/api/v[12]", 3 } },
 --   } }
 --
--- There is one exception to that order: a regex that is more specific than a prefix "outranks" it. For example, the regex "/api/v[12]"
--- outranks the prefix "/api", so it gets /api/v1, while the prefix keeps /api/docs. The daemon moves every prefix that some regex may
--- outrank from paths.prefix to paths.outrankable.prefix. Those prefixes are tried last, together with the regexes.
+-- A regex comes before a prefix only if it is more specific. It then "outranks" the prefix. For example, the regex "/api/v[12]" outranks
+-- the prefix "/api", so it gets /api/v1, while the prefix keeps /api/docs. The daemon puts a prefix such as "/api" into
+-- paths.outrankable.prefix instead of paths.prefix. Those prefixes are tried last, together with the regexes.
 --
 -- A request's path may be a span of nginx's memory instead of a Lua string, so look_up(table, path) stands in for table[path].
 local checks = require "headgate.route.protection.checks"
@@ -41,8 +41,8 @@ local STAR = byte("*")
 -- The limits of the cache from hostnames to hosts. They are needed because clients choose the hostnames.
 local MAX_NAMES = 4096
 local MAX_NAME_BYTES = 253
--- The fields of a route that are needed to serve requests, besides its backends and its metrics label. This module only copies and compares
--- most of them. Other modules give them their meaning.
+-- The fields that compact_route copies to a route, and that routes_equal compares. The modules that serve a request read them. A field that
+-- is missing from this list is dropped. The backends and the metrics label are handled separately.
 local FIELDS = {
     "unavailable", "bounds", "redirect", "rewrite", "policy", "maxBody", "profile", "pool",
     "cookiePath", "peerHost", "noLog", "clients", "origin", "steps", "optional", "to_https",
@@ -56,10 +56,12 @@ local PATTERN, REGEX_OPTIONS = rewrite.PATTERN, rewrite.REGEX_OPTIONS
 -- run access checks or filters. One field covers both special cases, so that an ordinary request needs only one test.
 local GUARDED = "guarded"
 
---- Return the real route from a route that the daemon has pushed. A route with an IP allow-list or with filters arrives wrapped, as in
--- { unavailable = true, guarded = {...} }. An older release that cannot enforce those sees only the wrapper, and fails closed.
+--- Return the real route from a route that the daemon has pushed. An ordinary route arrives as it is. Two kinds arrive in a wrapper:
+--   { unavailable = true, guarded = {...} }  a route with an IP allow-list
+--   { unavailable = true, stepped = {...} }  a route with filters
+-- An older release that cannot enforce these sees only `unavailable`, and so fails closed.
 local function unwrap_route(pushed)
-    local route = pushed.guarded or pushed.stepped -- the wrapper's field is `stepped` if the route has filters
+    local route = pushed.guarded or pushed.stepped
     if not route then
         pushed.needs_captures = pushed.rewrite and true -- a rewrite may use the capture groups of the path's regex
         return pushed
@@ -82,7 +84,8 @@ end
 --- Unwrap a pushed route, and add the fields that are computed from it.
 local function prepare(pushed)
     local route = unwrap_route(pushed)
-    -- `closings` lists the route's deny prefixes: paths that it must reject, because another rule protects them with an access check.
+    -- `closings` lists the route's deny prefixes: paths that it must reject. For example, the route for "/" must reject /admin if the
+    -- protected rule for /admin cannot be served.
     if pushed.closings then
         route.closings = deny_prefixes.build(pushed.closings)
         route.unavailable = route.unavailable or GUARDED
@@ -173,8 +176,8 @@ local function add_routes(host, decoded)
     return positions
 end
 
---- In the JSON, each path holds a route's number, which is an index into decoded.routes. Replace each number by the position of the built
--- route in the host. The two differ, because a host does not store its routes as the JSON lists them.
+--- Replace the route numbers in the paths of the JSON by positions in the built host. The two can differ, because equal routes are merged.
+-- For example, if the routes 1 and 2 are equal, both get position 1, and route 3 gets position 2.
 -- @tparam function position_of takes a route's number, and returns its position. It is called once per path.
 local function renumber(decoded, position_of)
     local outrankable = decoded.elder or NONE -- "elder" is the JSON name of the paths that a regex may outrank
@@ -190,7 +193,7 @@ local function renumber(decoded, position_of)
     end
 end
 
---- Build host.paths. It also holds two flags of the host, hsts and passthrough, because they fit into this table without growing it.
+--- Build host.paths. The flags hsts and passthrough describe the host, but are stored here, where they take no extra memory.
 -- @tparam function build builds paths.rest, the fallback route for requests that match no path
 local function build_paths(decoded, build)
     local paths = {
@@ -199,8 +202,8 @@ local function build_paths(decoded, build)
         index = regexes.index(decoded.regex), -- with many regexes, this skips those that cannot match
         passthrough = decoded.passthrough,
     }
-    -- LuaJIT sizes tables in powers of two, so a ninth field in the constructor above would double the table of every host. That is why
-    -- `rest` is added separately, and only where it is needed.
+    -- The constructor above has eight fields. LuaJIT sizes tables in powers of two, so a ninth would double the table of every host. That
+    -- is why `rest` is added separately, and only where it is needed.
     if decoded.rest then
         paths.rest = build(decoded.name, decoded.rest)
         paths.rest.rest = true -- marks the route as the fallback
@@ -436,7 +439,7 @@ local function outranks_prefix(literal, prefix_length, path)
     if length_without_slash <= prefix_length then
         return false
     end
-    -- A path that equals the literal without its trailing slash also counts. For example, "/api/" accepts "/api/users" and "/api".
+    -- The path may also be the literal without its trailing slash. For example, the literal "/api/" accepts both "/api/users" and "/api".
     local expected = literal
     if #path == length_without_slash then
         expected = sub(literal, 1, length_without_slash)
@@ -473,19 +476,19 @@ local function match_regex(self, host, path, prefix_length)
     end
 end
 
---- Finish the match on a host that has paths.outrankable, after nothing in paths.exact and paths.prefix has matched. paths.outrankable has
--- the same fields exact, prefix and lengths as `paths`.
+--- Match a path against the outrankable prefixes and the regexes, after nothing in paths.exact and paths.prefix has matched.
+-- paths.outrankable has the fields exact, prefix and lengths, in the same form as `paths`.
 local function match_outrankable(self, host, path)
     local outrankable = host.paths.outrankable
     local position = outrankable.exact and look_up(outrankable.exact, path)
     if position then
         return host[position]
     end
-    local length
+    local prefix_length
     if outrankable.lengths then
-        position, length = match_prefix(outrankable, path)
+        position, prefix_length = match_prefix(outrankable, path)
     end
-    local route, captures, err, regex = match_regex(self, host, path, length)
+    local route, captures, err, regex = match_regex(self, host, path, prefix_length)
     -- A regex that outranks the matching prefix wins. Otherwise that prefix does, if there is one.
     if route or err or not position then
         return route, captures, err, regex
@@ -506,7 +509,8 @@ function _M:match(host, path)
     if not position and paths.lengths then
         position = match_prefix(paths, path)
     end
-    -- A match in paths.prefix is final. No regex outranks it, and a matching prefix in paths.outrankable can only be shorter.
+    -- A match in paths.prefix is final, because no regex outranks it. Nor can paths.outrankable have a longer match: a regex that outranks
+    -- "/a/b" also outranks "/a".
     if position then
         return host[position]
     end

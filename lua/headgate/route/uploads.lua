@@ -21,7 +21,8 @@ local HTTP2_BUDGET = 64 * MIB
 -- HTTP/3 always uses the wide window. An upload beyond this budget cannot fall back to a smaller one, so it is rejected.
 local HTTP3_BUDGET = 512 * MIB
 
---- route.profile names a route's nginx location. A route without it is served by "location /", whose copies have this base name.
+--- route.profile names a route's nginx location. A route without it is served by "location /", whose copies are named after this constant,
+-- as in "@headgate_streamed".
 _M.DEFAULT_PROFILE = "headgate"
 
 --- Return how many bytes to reserve for a body of this length, which is -1 if unknown. A body that is smaller than the window cannot fill
@@ -34,8 +35,10 @@ local function window_for(length)
 end
 
 --- @tparam table deps
---   config  the settings from nginx.conf. It has three sets of locations: those that always stream bodies (streaming), those with a
---           "_streamed" copy (streamed_copies), and those with a "_wide" copy (wide_copies).
+--   config  the settings from nginx.conf, with three sets of location names:
+--             streaming        the locations that always stream bodies
+--             streamed_copies  the locations that have a "_streamed" copy; empty if `bodies` is nil
+--             wide_copies      the locations that have a "_wide" copy
 --   get     reads an nginx variable
 --   bodies  reserves disk space for bodies (bodies.lua); nil if there is no limit
 --   defer   runs a callback when the current request ends
@@ -43,14 +46,15 @@ end
 function _M.new(deps)
     local config, get, bodies = deps.config, deps.get, deps.bodies
     -- Each of these is a function(namespace, bytes) that reserves memory until the request ends, or returns false.
-    -- Idle gRPC streams have no length and last for hours. They get a separate budget, so that they cannot starve file uploads.
+    -- Bodies of unknown length have a budget of their own. Otherwise idle gRPC streams, which have no length and last for hours, could take
+    -- all memory from file uploads.
     local reserve_http2_known_length = upload_memory.new(HTTP2_BUDGET, deps.defer)
     local reserve_http2_unknown_length = upload_memory.new(HTTP2_BUDGET, deps.defer)
     local reserve_http3 = upload_memory.new(HTTP3_BUDGET, deps.defer)
     local self = {}
 
-    --- Report whether the request uses the given protocol, and its body may be large enough for a wide window. The result is also false if
-    -- nginx.conf runs no Lua in the log phase (config.log_phase), because nothing would then release the reservation.
+    --- Report whether a request must reserve memory for a wide window: it uses the given protocol, and its body is large or of unknown
+    -- length. Nothing is reserved unless nginx.conf runs Lua in the log phase (config.log_phase), which releases the reservation.
     local function needs_reservation(protocol, length)
         local may_be_large = length < 0 or length > SMALL_BODY_BYTES
         return may_be_large and config.log_phase and get("server_protocol") == protocol

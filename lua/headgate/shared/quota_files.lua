@@ -2,11 +2,12 @@
 -- across reloads and restarts, even while two nginx instances run, and do not depend on the daemon. As with the access log,
 -- a write only goes to the page cache.
 --
--- A file is a hash table with three levels of growing size. Each level is an array of buckets, and each bucket has 32 slots. A key, such as
--- the digest of a user's name, maps to one bucket in each level. The key is stored in the first of these buckets that has room, so the file
--- stays small while there are few keys. A slot becomes free when its quota period ends. If all three buckets are full, a new key evicts the
--- key with the lowest count.
--- Later releases read these files, so the layout must not change.
+-- A file is a hash table with three levels, of 128, 2048 and 32768 buckets. A bucket has 32 slots, and a slot holds the count of one key,
+-- such as the digest of a user's name. A key maps to one bucket in each level. It goes to the first level if its bucket there has room,
+-- otherwise to the second, and otherwise to the third. So the file stays small while there are few keys.
+--
+-- A slot becomes free when its quota period ends. If all three buckets are full, a new key evicts the key with the lowest count. Later
+-- releases read these files, so the layout must not change.
 local ffi = require "ffi"
 
 local new_array = require "headgate.ffi.array"
@@ -49,7 +50,7 @@ local LONGEST_PERIOD = 32 * 86400 -- 32 days
 -- Files are reopened after OPEN_SECONDS, so that deleting a file resets its counts.
 local OPEN_SECONDS = 5
 local MAX_OPEN_FILES = 256
-local SCAN_BYTES = 512 * 1024 -- how much of a file one call of scan() reads
+local SCAN_BYTES = 512 * 1024 -- one call of scan() reads this much of a file
 
 -- Scratch memory that all calls reuse: the bucket that was last read, and the slot that is being written.
 local bucket = new_array("headgate_quota[?]", SLOTS_PER_BUCKET)
@@ -108,15 +109,15 @@ local function lock(fd)
     return true
 end
 
---- Search the key's three buckets for the key in key_words. If the key is new, choose the first free slot for it. If no slot is free,
--- choose the slot with the lowest count, whose key will be evicted.
+--- Find the slot of the key that update() has copied into key_words. A key that is in none of its three buckets is new, and gets the first
+-- free slot. If no slot is free, it gets the slot with the lowest count.
 -- @tparam number period_end the end of the current quota period, in Unix seconds
 -- @treturn number|nil the slot's offset in the file; nil if the file cannot be read
 -- @treturn number the key's count in the current period; 0 for a new key
 -- @treturn boolean whether using the slot evicts another key
 local function find_slot(self, fd, period_end, now)
     local first_bucket = 0 -- the number of the current level's first bucket, counted from the start of the file
-    local best_offset = 0
+    local best_offset = 0 -- the best slot so far for a new key
     local lowest_count = math.huge
     for _, buckets in ipairs(self.levels) do
         local offset = (first_bucket + key_words[2] % buckets) * BUCKET_BYTES
@@ -139,8 +140,8 @@ local function find_slot(self, fd, period_end, now)
                 best_offset = offset + i * SLOT_BYTES
                 lowest_count = count
             end
-            -- A period_end of 0 means that the slot has never been used. Slots are filled in the order of this search, so all later slots
-            -- are unused too, and the key cannot be in one of them.
+            -- A period_end of 0 marks a slot that has never been used. Slots are filled in the order of this search, so all later slots are
+            -- unused too, and the key is new. best_offset is then this slot, or an earlier one that has become free.
             if slot.period_end == 0 then
                 return best_offset, 0, false
             end
@@ -151,10 +152,8 @@ local function find_slot(self, fd, period_end, now)
     return best_offset, 0, evicts_other_key
 end
 
--- The two functions below compute a key's next count for update(). Both return false if nothing must be written.
-
--- Return count + change. Return false instead if the count has reached its maximum (quota.requests) and would rise, if it is 0 and would
--- fall, or if the change is 0.
+-- Return the new count for add(), or false to leave the count unchanged. A count does not rise once it has reached quota.requests, and does
+-- not fall once it is 0.
 local function add_within_quota(count, change, quota)
     local may_increase = change > 0 and count < quota.requests
     local may_decrease = change < 0 and count > 0
@@ -164,13 +163,14 @@ local function add_within_quota(count, change, quota)
     return false
 end
 
--- Return `minimum` if the count is below it. Otherwise return false.
-local function at_least(count, minimum)
+-- Return the new count for raise(), or false to leave the count unchanged. With a minimum of 5, a count of 3 becomes 5, and 7 stays.
+local function raise_to_minimum(count, minimum)
     return count < minimum and minimum
 end
 
---- Read, change and write the count of a key while the file is locked. `quota`, `key`, `now` and the results are described at add() below.
--- @tparam function next_count add_within_quota or at_least. It returns the new count, or false to leave the count unchanged.
+--- Read, change and write the count of a key while the file is locked. Return the previous count, an error message, and whether another key
+-- was evicted.
+-- @tparam function next_count add_within_quota or raise_to_minimum
 -- @tparam number operand the second argument for next_count: the change, or the minimum
 local function update(self, quota, key, next_count, operand, now)
     local fd = open(self, quota.file, now)
@@ -215,10 +215,10 @@ end
 
 --- Set a count, unless the stored count is already as high. The other arguments and the results are the same as for add().
 function _M:raise(quota, key, count, now)
-    return update(self, quota, key, at_least, count, now)
+    return update(self, quota, key, raise_to_minimum, count, now)
 end
 
---- Call `visit` for each unexpired count in the next SCAN_BYTES of a file, starting at an offset.
+--- Read one piece of a file, SCAN_BYTES long and starting at `offset`, and call `visit` for each unexpired count in it.
 -- @tparam function visit function(first 8 bytes of the key, count, period_end) returns whether to continue
 -- @treturn number|nil the offset for the next call; nil at the end, or if the file cannot be read
 function _M:scan(file, offset, now, visit)

@@ -18,8 +18,8 @@ local mt = { __index = _M }
 --- Every new entry gets a random ID below this number. The ID is stored with the entry, and in the reference to it. Without the ID, a key
 -- that expires and is created again before the sweep would have two references that both look valid, and would be counted twice.
 _M.ENTRY_ID_RANGE = 2 ^ 24
---- store.lua hashes keys that are longer than this. nginx then allocates 128 bytes for every entry and at most 64 for every reference, so
--- freed memory always fits the next entry.
+--- The longest key in bytes; store.lua replaces a longer key by its hash. With this limit, nginx allocates 128 bytes for every entry and at
+-- most 64 for every reference. So the memory of a deleted entry always fits the next entry.
 _M.LONGEST_KEY = 39
 
 -- An account may use this percentage of the capacity that the other accounts leave. For example, with a capacity of 10,000, of which
@@ -27,7 +27,7 @@ _M.LONGEST_KEY = 39
 local SHARE_PERCENT = 80
 -- Even if the others have used up the capacity, an account may have this many entries, so that a small namespace keeps working.
 local GUARANTEED_ENTRIES = 256
--- An account gets its guaranteed entries only as long as the total of all accounts stays within this multiple of the capacity.
+-- The guarantee has a bound too: it ends when all accounts together reach this multiple of the capacity, such as 11,250 of 10,000.
 local HARD_LIMIT_FACTOR = 1.125
 -- How many entries are compared to choose one for eviction.
 local EVICTION_SAMPLE = 5
@@ -43,8 +43,8 @@ local ZERO_COUNT_SECONDS = 1
 --                 name             such as "rates"
 --                 capacity         how many entries all namespaces together may have
 --                 counts_requests  true if the values count requests in progress
---   generation  function() returns a number that changes when all entries of the account become obsolete, for example the counts of
---               requests in progress after a worker has died. Each reference records the number under which it was written.
+--   generation  function() returns a number that each reference records. When that number changes, all earlier entries are obsolete, and
+--               the sweep deletes them. For example, it changes for the counts of requests in progress when a worker dies.
 function _M.account(deps)
     -- Under this key, the index counts the entries of this kind in all namespaces.
     deps.total_key = "total " .. deps.kind.name
@@ -154,7 +154,7 @@ function _M:evict()
     for _ = 1, min(EVICTION_SAMPLE, self.index:llen(self.name) or 0) do
         local reference, key = take_live_reference(self)
         if not reference then
-            -- The reference pointed to an entry that was already gone. Dropping it has made room, so nothing needs to be evicted.
+            -- This entry was already gone, and dropping its reference has made room. So nothing needs to be evicted.
             if victim then
                 put_back(self, victim)
             end

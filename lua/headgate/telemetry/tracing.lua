@@ -2,9 +2,12 @@
 -- a `span` table collects its data. At the end, the span is serialized and queued for the daemon, which exports it to the collector
 -- (see docs/design/traces-and-traffic.md).
 --
--- A span is exported for one of four reasons. Two are known when the request begins, and such a request is called "sampled": "share"
--- (it was picked at random) and "parent" (the client has sent a sampled trace). The other two are known only at the end: "error" and
--- "slow".
+-- A span is exported for one of four reasons. The first two are known when the request begins, and make the request "sampled":
+--   "share"   it was picked at random
+--   "parent"  the client has sent a traceparent header with the sampled flag
+--   "error"   it has ended with a 5xx status
+--   "slow"    it has taken too long
+--
 -- The fields of `deps` are described at _M.new.
 local ffi = require "ffi"
 
@@ -134,7 +137,7 @@ end
 --   settings: the tracing configuration
 --   dict, later: the queue to the daemon, and a function that starts timers (outbox.lua)
 --   get, append: read an nginx variable, or append it to a buffer
---   handover: its functions place(), label() and upstream() return a key for the current request, its metrics label and its upstream
+--   handover: describes the current request; place() returns a key for it, label() its metrics label, and upstream() its upstream
 --   req: ngx.req
 --   may_have: a fast test that returns false if a request header is certainly absent
 --   ids: generates traceparent headers
@@ -165,9 +168,9 @@ function _M.new(deps)
     -- @tparam string|nil parent the client's traceparent header, if it is valid and trusted
     -- @treturn string|nil why the request is sampled; nil if it is not
     local function sampling_reason(route, parent)
-        if parent and settings.parent_based then
-            -- Follow the decision in the client's header. But a client must not be able to flood the collector by marking all its requests
-            -- as sampled. So only the normal ratio of them is always accepted, and the rest is subject to the rate limit.
+        if parent and settings.parent_based then -- this setting says to follow the sampled flag in the client's header
+            -- A client must not be able to flood the collector by marking all its requests as sampled. So with a sample ratio of 1 %, only
+            -- 1 % of the marked requests are always accepted. The others must pass the rate limit.
             if not is_sampled(parent) then
                 return nil
             end
@@ -183,8 +186,8 @@ function _M.new(deps)
         local sampled = reason ~= nil
         local header = deps.ids.make(parent, sampled)
         spans_by_request[request_key] = {
-            -- To save a second table, span[1], span[2] and so on hold the start and end times of the balancer calls (see self.timed).
-            -- The two zeros are span[1] and span[2], and only reserve memory.
+            -- self.timed stores the start and end time of each balancer call in span[1], span[2] and so on, which saves a second table. The
+            -- two zeros reserve the memory for the first call.
             0, 0,
             timestamp_count = 0,
             traceparent = header,
@@ -246,8 +249,8 @@ function _M.new(deps)
         end
     end
 
-    --- Create a span after the fact, for a failed or slow request that has none. A traceparent header can be trusted here, because begin()
-    -- creates a span for every request with an untrusted header.
+    --- Create a span after the fact, for a failed or slow request that has none. If the request has a traceparent header, that header is
+    -- trusted: for an untrusted one, begin() would already have created a span.
     local function new_late_span()
         local header = get("http_traceparent")
         local parent = header and valid(header) and header or nil
@@ -266,7 +269,7 @@ function _M.new(deps)
         local span = spans_by_request[request_key]
         if span then
             spans_by_request[request_key] = nil
-            if span.reason then
+            if span.reason then -- the request is sampled
                 return queue_span(span, route, status)
             end
         end

@@ -7,13 +7,14 @@
 --   2. If the try fails, spend() pays for the retry.
 --
 -- Most tries succeed, so a promise normally costs nothing. But suppose that a backend hangs, and thousands of requests wait for their
--- timeout. None of them has paid yet, so a credit for just one retry would get all of them a promise. To prevent that, a promise reserves
--- its expected cost whenever the failure rate is above the budget's percentage. For example, if half of the recent promises led to a retry,
--- each new promise reserves a credit of 0.5.
+-- timeout. None of them has paid yet, so a credit of just 1 would get all of them a promise. So while many tries fail, each promise
+-- reserves some credit. For example, if half of the recent promises led to a retry, each new promise reserves 0.5.
 --
 -- The credit and the counts are kept in an "account" in shared memory. All workers update it without a lock, so an update is lost now and
--- then. The error does not add up, because the credit is capped every second. While nothing is retried, the account is inactive: every
--- request is promised a retry, and each worker counts its requests privately, without writing to the account.
+-- then. Such errors do not accumulate, because the credit is capped every second.
+--
+-- While nothing is retried, the account is "inactive". Every request is then promised a retry, and each worker counts its requests
+-- privately, without writing to the account.
 local ffi = require "ffi"
 local tally = require "headgate.shared.tally"
 
@@ -83,7 +84,7 @@ end
 -- Start a new second: let the recent counts decay, cap the credit, and reset the per-second counts.
 local function begin_second(self, second)
     local account = self.account
-    -- Halve the counts once for each second that has passed. The limit of 64 keeps the power finite.
+    -- Halve the counts once for each second that has passed: after 3 seconds, divide them by 8. The limit of 64 keeps the divisor finite.
     local decay = 2 ^ min(second - account.second, 64)
     account.second = second
     account.recent_promises = account.recent_promises / decay
@@ -94,8 +95,8 @@ local function begin_second(self, second)
         account.reserved_credit = 0
         account.active = false
     end
-    -- Carry over no more credit than the last second has earned. But always allow a credit of 1, so that an upstream with little
-    -- traffic can save up for one retry.
+    -- Carry over no more credit than the last second has earned. An inactive account counts as having earned nothing. But always allow a
+    -- credit of 1, so that an upstream with little traffic can save up for one retry.
     local earned = account.active and self.credit_per_request * account.requests or 0
     account.free_credit = min(account.free_credit, max(1, earned))
     account.requests = 0
@@ -110,8 +111,7 @@ local function earn(self, requests)
 end
 
 --- Move the account to the current second, and add the requests that this worker has counted privately while the account was inactive. The
--- account keeps only about one second's worth of credit, so only their rate counts: 6000 requests in 60 seconds earn the credit of 100
--- requests.
+-- account holds only about one second's worth of credit. So add the average of one second: for 6000 requests in 60 seconds, add 100.
 local function catch_up(self)
     local account = self.account
     local now = self.deps.now()
@@ -152,8 +152,10 @@ function _M:promise()
     -- it up. A failure rate of 0.5 reserves 0.5.
     local failure_rate = min(1, account.recent_retries / max(MIN_SAMPLE, account.recent_promises))
     local cost = failure_rate > self.credit_per_request and failure_rate or 0
-    -- Cover the promise from the credit if possible, and otherwise from the per-second minimum. A retry that was first promised and then
-    -- made counts in both minimum_reserved and minimum_spent. So the used part of the minimum is the larger of the two, and not their sum.
+    -- Cover the promise from the credit if possible, and otherwise from the per-second minimum.
+    --
+    -- The used part of the minimum is the larger of minimum_spent and minimum_reserved. Their sum would count a retry twice: once when it
+    -- was promised, and once when it was made.
     if account.free_credit >= 1 then
         account.free_credit = account.free_credit - cost
         account.reserved_credit = account.reserved_credit + cost

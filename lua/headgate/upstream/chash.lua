@@ -3,9 +3,11 @@
 -- For example, peer A has a point at 100 and peer B has one at 500. A key has probes at 40 and 490. A's point follows the first probe at a
 -- distance of 60, and B's point follows the second at a distance of 10. So the key goes to B.
 --
--- Adding a peer only moves keys to that peer, and the keys of a removed or unavailable peer spread evenly over the others.
--- The result depends only on the current peers, so all workers and edge hosts agree. Eight points and 16 probes spread keys as evenly
--- as 300 points with one probe (the peers' numbers of keys differ by 6 %), and the ring for 10,000 peers is built in milliseconds.
+-- Adding a peer only moves keys to that peer, and the keys of a removed or unavailable peer spread evenly over the others. The result
+-- depends only on the current peers, so all workers and edge hosts agree.
+--
+-- With 8 points per peer and 16 probes, the peers' numbers of keys differ by 6 %. A ring with a single probe needs 300 points per peer to
+-- be that even. Having only 8 means that the ring for 10,000 peers is built in milliseconds.
 --
 -- Rejected alternatives: Maglev moves keys needlessly, and needs a hundred table entries per peer. Jump hash can only remove its
 -- last peer. Rendezvous hashing scans all peers for every request.
@@ -106,8 +108,7 @@ local function ketama_point_count()
 end
 
 --- Report whether the previous ring has the same peers in the same order, so that its points can be reused. A peer's points depend on its
--- address, its weight, and its `pod`, which is the address of the only pod behind a NodePort. A configuration update changes the last two
--- in place, in peer tables that both rings share. So compare them with the copies that the previous ring has made.
+-- address, its weight, and peer.pod, which is set for a NodePort with only one pod behind it.
 local function has_same_peers(self, previous)
     local peers = self.peers
     if not previous or previous.is_ketama ~= self.is_ketama or #previous.peers ~= #peers then
@@ -115,6 +116,8 @@ local function has_same_peers(self, previous)
     end
     for i = 1, #peers do
         local a, b = peers[i], previous.peers[i]
+        -- a and b may be the same table, whose `weight` and `pod` a configuration update has changed in place. So take the old values of
+        -- these two fields from the previous ring's copies, and not from b.
         if a.address ~= b.address or a.weight ~= previous.weights[i]
             or a.pod ~= previous.pods[i] then
             return false
@@ -123,8 +126,9 @@ local function has_same_peers(self, previous)
     return true
 end
 
---- Finish the sort that build_ring has begun. build_ring divides the ring into equal sections, called buckets, and orders the points by
--- bucket. A bucket has about one point, so this insertion sort has little to move. owners[i] is the peer of points[i], and moves with it.
+--- Sort the points, which build_ring has already put roughly in order: it divides the ring into equal sections, called buckets, and groups
+-- the points by bucket. A bucket has about one point, so this insertion sort has little to move. owners[i] is the peer of points[i], and
+-- moves with it.
 local function sort_within_buckets(self)
     local points, owners, peers = self.points, self.owners, self.peers
     for i = 1, self.count - 1 do
@@ -212,7 +216,7 @@ end
 -- @tparam table|nil previous the ring that this one replaces. Its points are reused if the peers are unchanged.
 -- @tparam function hash function(string) returns a 32-bit number
 -- @tparam boolean|nil as_ketama true builds the same ring as ingress-nginx; hash must then be CRC-32
--- @tparam boolean|nil sticky true if the keys are sticky sessions, which stay with a peer that hangs briefly
+-- @tparam boolean|nil sticky true if the keys belong to sticky sessions. Such a key stays with a peer that hangs only briefly.
 -- @treturn table with the methods owner, winner and ranked
 function _M.new(peers, previous, hash, as_ketama, sticky)
     local self = setmetatable({
@@ -220,9 +224,9 @@ function _M.new(peers, previous, hash, as_ketama, sticky)
         -- Copies for has_same_peers(), because a later configuration update changes the peer tables in place.
         weights = {}, pods = {},
         slow_start_seeds = {}, -- a hash of each peer's address, which selects the keys that it gets during slow start
-        -- To find a key's second choice, ranked() must exclude the first choice, but only during that one call. So each call of ranked() or
-        -- winner() increments lookup_number, and peer i is excluded while excluded_in_lookup[i] equals it. The next increment ends all
-        -- exclusions without any cleanup.
+        -- To find a key's second choice, ranked() must exclude the first choice for the rest of that call. Each lookup gets a new number.
+        -- For example, lookup 7 excludes peer 3 by setting excluded_in_lookup[3] = 7. That means nothing to lookup 8, so no cleanup is
+        -- needed.
         excluded_in_lookup = {}, lookup_number = 0,
     }, mt)
     for i = 1, #peers do
@@ -288,7 +292,7 @@ local function closest_peer(self, key_hash)
 end
 
 --- Report whether a peer may receive a key. It may not in three cases:
---   - It is unavailable for this request. ctx is the request's state, as for winner().
+--   - It is unavailable for this request, whose state is in ctx.
 --   - The current call of ranked() has excluded it, because it is an earlier choice for the key.
 --   - It is in slow start, and the key is not among the fraction peer.share of keys that it takes so far. Other peers have no `share`.
 local function may_receive_key(self, peer_index, key_hash, ctx, ignore_slow_start)

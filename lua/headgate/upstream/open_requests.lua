@@ -2,7 +2,7 @@
 -- filter in every request, and so costs short requests nothing. It has three jobs:
 --
 -- * If a request has no response yet, report its peer to hang_detector.lua.
--- * If the response of an HTTPRoute is a stream, such as a watch without a Content-Length, extend its read timeout.
+-- * If the response of an HTTPRoute is a stream, such as server-sent events, extend its read timeout.
 -- * If the client has left during the response, abort the response. nginx normally does that itself. But for an upstream with a
 --   concurrency limit, nginx is told to ignore a client that leaves, so that the request counts against the limit until the peer responds.
 local download = require "headgate.ffi.download"
@@ -40,9 +40,10 @@ end
 -- @treturn table with tick() and drain()
 function _M.new(deps)
     local upstream_id_by_request = deps.handover.upstreams -- the upstream ID of each request, by the request's memory address
-    -- The requests of HTTPRoutes, whose read timeout may be extended, also by memory address (`request_key` below). The router sets an
-    -- entry to "events" or "unsized", which is the stream_rule for is_stream(). If the response turns out to be a stream, extend_stream()
-    -- replaces that string with a number, the read deadline that it has last set. Otherwise it deletes the entry.
+    -- The requests of HTTPRoutes, whose read timeout may be extended, also by memory address. An entry changes over time:
+    --   1. The router sets it to the string "events" or "unsized", which is the stream_rule for is_stream().
+    --   2. Once the response has arrived, extend_stream() deletes the entry if the response is no stream.
+    --   3. For a stream, extend_stream() stores a number instead: the read deadline that it has last set.
     local streams = deps.handover.long_streams
     local self = {}
 
@@ -73,8 +74,8 @@ function _M.new(deps)
         end
     end
 
-    --- Do the three jobs from the top of this file for a batch of requests. Return true if any of the requests is a stream, or may still
-    -- become one. drain() uses that result.
+    --- Report hanging peers, extend streams and abort abandoned responses, for a batch of requests. Return true if any of the requests is a
+    -- stream, or may still become one.
     local function inspect(request_keys)
         local any_stream = false
         for _, request_key in ipairs(request_keys) do
@@ -94,7 +95,8 @@ function _M.new(deps)
         return any_stream
     end
 
-    -- List a batch of the requests that wait for a peer, starting at the cursor `from`. Without arguments, list all of them.
+    -- Return about `limit` of the requests that wait for a peer, and the value of `from` for the next batch. Without arguments, return all
+    -- of them.
     local function list_open_requests(from, limit)
         return proxied.list_waiting(upstream_id_by_request, from, limit)
     end

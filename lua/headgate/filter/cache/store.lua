@@ -1,6 +1,6 @@
 --- Decides whether nginx stores a backend's response in the cache. It also has three ways to keep requests away from cached entries:
 --   - Invalidation. Each URL can have a generation number, which is part of its cache keys. A new number makes its entries unreachable.
---   - A bypass. After an uncacheable response, this worker skips the cache for that URL and variant (see _M.new) for BYPASS_SECONDS.
+--   - A bypass. After an uncacheable response, this worker skips the cache for requests with the same cache key for BYPASS_SECONDS.
 --   - A ban. After a download has outgrown the cache, all workers skip the cache for its URL for BAN_SECONDS.
 local freshness = require "headgate.filter.cache.freshness"
 local memory = require "headgate.pdk.memory"
@@ -18,7 +18,7 @@ local INVALIDATING_ERRORS = { [401] = true, [403] = true, [404] = true, [410] = 
 local BYPASS_SECONDS = 60
 local BAN_SECONDS = 86400
 local MIB = 1024 * 1024
--- The cache leaves a reserve of disk space free. Only responses up to this size may be stored in that reserve.
+-- The last 5 % of the disk are a reserve. Once only the reserve is free, responses above this size are not stored.
 local SMALL_RESPONSE_BYTES = MIB
 -- With less free disk space than this, nothing is stored, because nginx closes the client's connection if a write fails.
 local MIN_FREE_BYTES = 64 * MIB
@@ -28,8 +28,8 @@ local STREAM_TYPES = {
     "json%-stream", "eventstream", ";%s*stream=", "^application/grpc", "^application/connect%+",
 }
 
--- Arguments for pdk.memory, which is a worker's table of expiring values. Its set() takes a key, a configuration version, a value, a
--- lifetime and a size. A bypass does not depend on the configuration, and its size is negligible.
+-- Arguments for the table bypassed_variants, whose set(key, version, value, seconds, bytes) can tie a value to a version of the
+-- configuration and count its size. A bypass needs neither.
 local NO_VERSION, NO_SIZE = 0, 0
 local NO_EXPIRY = 0 -- for the shared dict
 
@@ -52,7 +52,7 @@ end
 -- @treturn table functions that take `lookup`, the cache state of a request:
 --   conf: the route's cache settings
 --   url: the URL's key in the dict
---   variant: distinguishes requests for this URL that have different cache keys, for example because their Origin differs
+--   variant: identifies one of the URL's cache entries; a URL can have several, for example one for each Origin or each user
 --   cache_only: true if no backend is available, so only the cache can respond
 --   error_page_statuses: the set of statuses that the route replaces with error pages
 function _M.new(deps)
@@ -79,8 +79,8 @@ function _M.new(deps)
     -- @treturn boolean whether the request should use the cache
     -- @treturn number|nil the generation of its URL
     function self.admits(lookup)
-        -- The dict's value for a URL is its generation. The second result is the entry's "flags", in which check_download_size stores the
-        -- Unix time at which a ban ends.
+        -- A shared dict keeps a number, the "flags", beside each value, and get() returns it second. check_download_size stores the end of
+        -- a ban there, in Unix seconds.
         local generation, banned_until = dict:get(lookup.url)
         local banned = banned_until and banned_until > ngx.time()
         if lookup.cache_only then -- without a backend, always try the cache
@@ -90,14 +90,15 @@ function _M.new(deps)
         return use_cache, generation
     end
 
-    -- Called while a response of unknown length is downloaded, with the number of bytes so far. Return true to let the download continue.
-    -- If the response is too large, or would use up the disk's reserve, ban its URL, and return false to abort the download.
+    -- Watch a download of unknown length, which has reached `bytes` so far. Return true to let it continue. It must stop in two cases: it
+    -- exceeds max_download_bytes, or it is no longer small and only the disk's reserve is free. Then ban its URL, and return false.
     local function check_download_size(lookup, bytes)
         if bytes <= max_download_bytes then
             if bytes <= SMALL_RESPONSE_BYTES or cache.free() > 0 then -- the first result of free() is the space above the reserve
                 return true
             end
         end
+        -- Writing the ban also overwrites the URL's generation. Start a new one from the time, as invalidate() does for a missing counter.
         local new_generation = floor(ngx.now() * 1000)
         local banned_until = ngx.time() + BAN_SECONDS
         dict:set(lookup.url, new_generation, NO_EXPIRY, banned_until)
@@ -154,10 +155,10 @@ function _M.new(deps)
         return buffering:lower() ~= "no"
     end
 
-    --- Return the status of the response that would be cached. That is the client's status, except that a 304 has two possible origins:
-    --   - nginx has a full 200, from the backend or from a revalidated entry, and has itself answered the client's If-None-Match with 304.
+    --- Return the status of the response that would be cached. That is the status that the client gets, unless the client gets a 304:
+    --   - If the backend has sent the 304 and nginx only passes it on, there is no body to store. The result is 304.
+    --   - nginx may also have a full 200, from the backend or from a revalidated entry, and answer the client's If-None-Match itself.
     --     The result is then 200.
-    --   - The backend has sent the 304, and nginx passes it on. There is no body to store, and the result is 304.
     local function status_for_cache(revalidated)
         local status = ngx.status
         if status ~= NOT_MODIFIED then
@@ -205,7 +206,7 @@ function _M.new(deps)
         end
         if not cache_status then
             -- This request has skipped the cache, so nginx cannot store its response. But the response shows that the URL is cacheable
-            -- again. End the bypass, by setting its lifetime to 0, so that the next request fills the cache.
+            -- again. So end the bypass, by setting its lifetime to 0. The next request then fills the cache.
             bypass_for(lookup, 0)
             return
         end

@@ -6,9 +6,9 @@
 local text = require "headgate.pdk.text"
 
 local concat, find, lower, match = table.concat, string.find, string.lower, string.match
--- A long Origin is not copied into a Lua string, because long strings from clients can make LuaJIT very slow. It is read as a "span": a
--- pointer and a length, with the methods find, lower and sub. So an origin, or a part of one, may be a string or a span. tostring() turns
--- either into a string.
+-- Long strings from clients can make LuaJIT very slow. So a long Origin is not copied into a Lua string, but read as a "span": a pointer
+-- and a length, with the methods find, lower and sub. The code below must therefore accept both strings and spans. tostring() turns either
+-- into a string.
 local without_copy = text.in_place -- makes pdk.get return a span for a long value
 local join = text.join -- like a .. b .. c, but also for spans
 local look_up = text.look_up -- like table[key], but also for spans
@@ -74,9 +74,10 @@ local function match_origin_strict(conf, origin)
     if port == DEFAULT_PORTS[scheme] then
         port = ""
     end
-    -- Try the exact origin, and then ever wider wildcards: "a.b.com", "*.b.com", "*.com" and "*".
+    -- Try the exact origin, and then ever wider wildcards: "a.b.com", "*.b.com", "*.com" and "*". Each round replaces everything before the
+    -- next dot with "*". When no dot is left, `dot` becomes nil, and that last round tries the bare "*".
     local found = look_up(conf.allowed_origins, join(scheme, host, port))
-    local dot = 1 -- the search for the next dot starts after this position; it becomes nil in the last round, which tries the bare "*"
+    local dot = 1
     while dot and not found do
         dot = host:find(".", dot + 1, true)
         local parent = dot and host:sub(dot) or ""
@@ -109,7 +110,7 @@ function _M.new(pdk)
         end
         conf.allows_any_origin = conf.allowed_origins["*"]
         -- Decide whether Access-Control-Allow-Origin is a literal "*". Browsers reject "*" for requests with credentials. So if the route
-        -- allows credentials, strict mode echoes the request's Origin instead.
+        -- allows credentials, strict mode echoes the request's Origin instead. The default mode always sends "*" if any origin is allowed.
         conf.sends_wildcard = conf.allows_any_origin and not (conf.strict and conf.credentials)
     end
 

@@ -5,15 +5,15 @@ local buffer = require "string.buffer"
 local http = require "headgate.pdk.http"
 local template = require "headgate.pdk.template"
 
--- The "head" of an HTTP request is its request line and headers. This writer builds one head at a time: call head.begin, add the headers,
--- and call head.finish.
-local head = http.head
+-- The "head" of an HTTP request is its request line and headers. This writer builds one head at a time: call begin(), add the headers, and
+-- call finish().
+local head_writer = http.head
 local huge, lower = math.huge, string.lower
 
 local _M = {}
 
--- These headers describe the original request or steer the gateway, so the client's values are dropped. http.DESCRIBING lists more headers
--- that describe the original request.
+-- The client's values of these headers are dropped. Most describe the original request, as do those in http.DESCRIBING, such as Forwarded.
+-- With x-headgate-call, a client could choose where the subrequest goes.
 local GATEWAY_HEADERS = {}
 for name in ([[
     x-request-id x-sent-from x-original-url x-original-uri x-original-method x-auth-request-redirect
@@ -30,15 +30,15 @@ local CONDITIONAL_HEADERS = {
     ["if-match"] = true, ["if-none-match"] = true, ["if-modified-since"] = true,
     ["if-unmodified-since"] = true, ["if-range"] = true, range = true,
 }
--- head.names returns the union of sets. head.NOT_PASSED has the hop-by-hop headers, which are never forwarded.
-local DROPPED = head.names(head.NOT_PASSED, GATEWAY_HEADERS, CONDITIONAL_HEADERS)
+-- names() returns the union of sets. NOT_PASSED has the hop-by-hop headers, which are never forwarded.
+local DROPPED = head_writer.names(head_writer.NOT_PASSED, GATEWAY_HEADERS, CONDITIONAL_HEADERS)
 
 -- All requests share these buffers, which is safe because no function here yields.
 local uri_buffer, value_buffer = buffer.new(), buffer.new()
 
 --- Compile the custom headers of a route.
 -- @tparam table headers pairs of a name and a value template. The last pair for a name wins, and an empty value removes the header.
--- @tparam boolean server_is_backend whether the authentication server is itself a backend of this gateway
+-- @tparam boolean server_is_backend true if this gateway serves the host of auth-url itself, so that the server is one of its backends
 -- @treturn table the argument `prepared` of _M.head
 function _M.prepare(headers, server_is_backend)
     local custom = {}
@@ -53,7 +53,7 @@ function _M.prepare(headers, server_is_backend)
         dropped = DROPPED, -- the client's headers that are not copied
     }
     if #headers > 0 then -- also drop each client header that has the name of a custom header; the keys of `custom` serve as a set
-        prepared.dropped = head.names(head.NOT_PASSED, GATEWAY_HEADERS, CONDITIONAL_HEADERS, custom)
+        prepared.dropped = head_writer.names(head_writer.NOT_PASSED, GATEWAY_HEADERS, CONDITIONAL_HEADERS, custom)
     end
     for lower_name, header in pairs(custom) do
         if header.value ~= "" and lower_name == "host" then
@@ -68,7 +68,7 @@ end
 -- Add a header, unless its value is empty or a custom header overrides it.
 local function add_default(custom, name, text)
     if #text > 0 and not custom[lower(name)] then
-        head.add(name, text)
+        head_writer.add(name, text)
     end
 end
 
@@ -95,8 +95,8 @@ local function add_default_headers(prepared, r)
     add_default(custom, "X-Real-IP", client_ip)
     add_default(custom, "X-Forwarded-For", client_ip)
     add_default(custom, "X-Forwarded-Host", host)
-    -- Send X-Forwarded-Proto only to a server that is a backend of this gateway, because such a server also gets the header with its
-    -- ordinary requests. For other servers, the empty value leaves the header out.
+    -- A server that is a backend of this gateway gets X-Forwarded-Proto with its ordinary requests, so it gets the header here too. For any
+    -- other server, the empty value leaves the header out.
     add_default(custom, "X-Forwarded-Proto", prepared.server_is_backend and scheme or "")
     add_default(custom, "CDN-Loop", read_variable(r, "hg_loop", value_buffer)) -- lets headgate detect request loops (RFC 8586)
     add_default(custom, "X-Request-ID", read_variable(r, "headgate_request_id", value_buffer))
@@ -104,25 +104,25 @@ end
 
 --- Write the head of the subrequest.
 -- @tparam table prepared the result of _M.prepare
--- @tparam table subrequest has method, target and host. If the server's certificate must be verified, the subrequest takes a detour
---   through an internal nginx server, which makes the TLS connection. subrequest.through then describes the authentication server.
+-- @tparam table subrequest has method, target and host. It also has `through` if the server's certificate must be verified. An internal
+-- nginx server then makes the TLS connection, and `through` tells it which authentication server to connect to.
 -- @treturn table the pieces of the request line and headers, for pdk.call
 function _M.head(prepared, subrequest, r)
-    head.begin(subrequest.method, subrequest.target, subrequest.host)
-    head.pass_on(prepared.dropped, r.header_list(true)) -- copy the client's other headers, with their original spelling
+    head_writer.begin(subrequest.method, subrequest.target, subrequest.host)
+    head_writer.pass_on(prepared.dropped, r.header_list(true)) -- copy the client's other headers, with their original spelling
     add_default_headers(prepared, r)
     local custom_writers = prepared.custom_writers
     for i = 1, #custom_writers do
         local header = custom_writers[i]
         header.write(value_buffer:reset(), r)
         if #value_buffer > 0 then
-            head.add(header.name, value_buffer)
+            head_writer.add(header.name, value_buffer)
         end
     end
     if subrequest.through then
         http.direct(subrequest.through) -- add the headers that tell the internal nginx server where to forward the subrequest
     end
-    local pieces = head.finish()
+    local pieces = head_writer.finish()
     return pieces
 end
 

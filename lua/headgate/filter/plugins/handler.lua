@@ -1,8 +1,10 @@
 --- Runs the user-written Lua plugins of a route (plugins.Filter in Go), starting with the least specific policy.
 --
--- A plugin can define a hook for each phase of a request: access, header (of the response), body (of the response) and log. If a hook
--- fails, the request fails too, unless the plugin is optional. This module is itself a filter with hooks of the same names, in the table
--- `hooks`. Each of them runs the matching hook of every plugin.
+-- A plugin can define a hook for each phase of a request: access, header (of the response), body (of the response) and log. If a plugin's
+-- hook fails, the request fails too, unless the plugin is optional.
+--
+-- To the proxy, all plugins of a route together are one filter. For example, the proxy calls this filter's hooks.access, which then runs
+-- the access hook of each plugin.
 --
 -- A route has a list of entries. Each `entry` stands for one plugin in one policy, and lasts for many requests. A `state` belongs to
 -- one entry and one request. `r` is that request; plugins get only a restricted view of it (view.lua).
@@ -39,7 +41,7 @@ end
 
 -- Send the response that a plugin has asked for. Return true, which stops the remaining plugins.
 local function send_response(r, response)
-    r.response.edit(response) -- the array part of `response` lists the plugin's header edits, such as { "set", name, value }
+    r.response.edit(response) -- response[1], response[2] and so on are the plugin's header edits, such as { "set", name, value }
     -- An error without a body gets the route's error page. "plugin-denied" is the failure reason for the logs.
     if not response.body and response.status >= 400 and not NO_ERROR_PAGE[response.status] then
         return r:answer(response.status, "plugin-denied")
@@ -59,6 +61,7 @@ end
 -- `step(a, r) or step(b, r)`. Chained closures replace a loop, because LuaJIT compiles short loops badly.
 local function chain_steps(entries, step)
     local chain = function() return false end -- the result if there are no entries
+    -- Build the chain from the last entry to the first. Each new closure runs its entry, and then the chain that was built so far.
     for i = #entries, 1, -1 do
         local entry = entries[i]
         local run_later_entries = i < #entries and chain -- false for the last entry
@@ -71,8 +74,8 @@ end
 function _M.new(pdk)
     local ngx = ngx
     local view_mt = view.metatable(pdk)
-    -- The daemon pushes each plugin's code and settings to nginx. pdk.setting(prepare) returns a cache of such pushed values, which it
-    -- passes through `prepare`. A lookup takes the value's name and the configuration version (r.stamp).
+    -- The daemon pushes each plugin's code and settings to nginx, each under a name. In these two caches, get(name, r.stamp) returns such a
+    -- value, already converted by code.load or build_settings. r.stamp is the version of the configuration.
     local code_cache = pdk.setting(code.load)
     local settings_cache = pdk.setting(build_settings)
     local hooks = {}
@@ -94,13 +97,14 @@ function _M.new(pdk)
     -- Each worker calls the hook `tick` once a second. It starts the plugins' periodic background tasks.
     hooks.tick = tasks.new(pdk, { load = load_entry, prepare = prepare_entry, view_mt = view_mt })
 
-    --- Return a plugin's state for this request, and create it on first use. It is saved in r.plugins only if the plugin has a hook that
-    -- runs after the access phase.
+    --- Return a plugin's state for this request, and create it on first use. If the plugin has only an access hook, no later phase needs
+    -- the state, so it is not saved in r.plugins.
     local function state_of(entry, r)
         local state = r.plugins and r.plugins[entry]
         if not state then
             state = {
-                r = r, entry = entry, settings = entry.settings or load_entry(entry, r), hook = false,
+                r = r, entry = entry, settings = entry.settings or load_entry(entry, r),
+                hook = false, -- the name of the hook that is running, or false between hooks
                 -- Plugins do not run in the dry run of `headgate explain` (r.explaining), or for a request that matches the policy's
                 -- `except` list (r:exempt).
                 disabled = r.explaining or r:exempt(entry) or false,
@@ -234,7 +238,8 @@ function _M.new(pdk)
         }
     end
 
-    -- Report whether the route may take the router's fast path, which runs no hooks after the access phase.
+    -- Report whether the plugins may run during routing, which saves an internal redirect. No hooks run after the access phase in that
+    -- case, so no plugin may have any.
     function hooks.early(chains) return chains.only_access_hooks end
 
     function hooks.access(chains, r) return chains.access(r) end
@@ -245,8 +250,8 @@ function _M.new(pdk)
         -- run_access may have removed Accept-Encoding, to get an uncompressed response from the backend. Restore the header, so that the
         -- gateway itself can compress the response for the client.
         --
-        -- On a route with a cache (r.cache), the header must stay removed. With "Accept-Encoding: gzip" restored, nginx would cache the
-        -- uncompressed response as the gzip variant, or would send the header to the backend after all.
+        -- On a route with a cache (r.cache), the header must stay removed. Otherwise nginx would store the uncompressed response as the one
+        -- for "Accept-Encoding: gzip", or would send that header to the backend after all.
         if r.plugin_accept_encoding and not r.cache then
             ngx.req.set_header("Accept-Encoding", r.plugin_accept_encoding)
         end

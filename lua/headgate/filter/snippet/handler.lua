@@ -1,12 +1,14 @@
 --- The filter that interprets nginx configuration snippets and headgate.io annotations. The daemon compiles both into a program
 -- (model.Rules in Go), so they need no change to nginx.conf.
 --
--- A program consists of blocks, as nginx.conf does: a server block, a block for the Ingress's own paths, and location and `if` blocks.
--- The code calls a block a `scope`.
+-- A program consists of nested blocks, as nginx.conf does, and the code calls a block a `scope`. There is a server block, a block for the
+-- Ingress's own paths (program.paths), and a block for each `location` and `if` in the snippet.
 --
--- The proxy calls the hook `build` once for a route's settings, `conf`. For a request `r`, it calls the hooks `first`, `prepare`, `limit`,
--- `access`, `choose` and `send`, in this order. Each of them can end the request by returning true. For the response, it calls `error`
--- (only for an error page), `received`, `header` and `log`. The hooks `target` and `refuses` only answer questions of the proxy.
+-- The proxy calls these hooks. `conf` is the route's settings for this filter, and `r` is the request.
+--   once per route      build
+--   for each request    first, prepare, limit, access, choose and send, in this order; each can end the request by returning true
+--   for each response   error (only for an error page), received, header and log
+--   to ask a question   target and refuses
 --
 -- "auth-url" is the annotation with which an external server authorizes each request.
 local access = require "headgate.filter.snippet.access"
@@ -55,8 +57,8 @@ local function build(conf, route)
     scopes.prepare(conf.program)
     local intercepts = conf.program.intercepts -- the set of statuses that have an error_page
     conf.has_error_pages = next(intercepts) ~= nil
-    -- The proxy shows an error page only for the statuses in r.intercepts, and hooks.first stores this set there. The filter for the
-    -- annotation custom-http-errors depends on r.intercepts too, so add its statuses, such as "404,503".
+    -- hooks.first stores this set in r.intercepts, and the proxy shows an error page only for the statuses in there. That also applies to
+    -- the pages of the annotation custom-http-errors, so add its statuses, such as "404,503".
     local error_pages = route.steps.error_pages or EMPTY
     for status in (error_pages.statuses or ""):gmatch("%d+") do
         intercepts[tonumber(status)] = true
@@ -125,8 +127,9 @@ function _M.new(pdk)
         for name, read in pairs(variables_to_save(conf, r.route)) do
             state.values[name] = state.values[name] or read(r) or ""
         end
-        -- The proxy may have removed forged headers (r.removed) or credentials (r.withheld). A rule such as `if ($http_x_api_key = revoked)
-        -- { return 403; }` must still see them. begin() stores them in a second set of variables, state.original.
+        -- The proxy may have removed forged headers (r.removed) or credentials (r.withheld). A rule that rejects requests must still see
+        -- them, for example one that returns 403 for a revoked $http_x_api_key. So begin() stores them in a second set of variables,
+        -- state.original.
         local has_hidden_headers = r.removed or r.withheld
         if has_hidden_headers and not state.original then
             original_headers.begin(r, conf.program, pdk.trusts_headers)
@@ -157,7 +160,8 @@ function _M.new(pdk)
         return dry_run.refuses(flow.run_program, conf, r, pdk.trusts_headers)
     end
 
-    -- A path may exist only for its rules, such as `return`, and have no backend. If the request gets this far, no rule has responded.
+    -- The proxy calls this before it picks a backend. A path may have no backend, and exist only for rules such as `return`. If its request
+    -- gets this far, no rule has responded, so respond with an error.
     function hooks.choose(conf, r)
         if conf.noBackend then
             r:note("no rule answers the request, and the path has no backend")
@@ -203,8 +207,9 @@ function _M.new(pdk)
     -- Apply the response header rules. Unlike `received`, this also runs for responses that the gateway generates.
     function hooks.header(conf, r)
         local state = state_of(conf, r)
-        -- A backend serves an error page with a status such as 200. Replace that with the status that the error_page rule has chosen.
-        -- The page comes either from this route's backend, after a restart of the request, or directly from another route's backend.
+        -- A backend serves an error page with a status such as 200. The client must get the status that the error_page rule has chosen
+        -- instead, such as 404. The page comes from a backend in two cases: the request was restarted on the page's route, which is then
+        -- this route, or it was sent straight to another route's backend.
         local page_from_this_route = r.fetches_error_page and r.forwarded -- `forwarded`: the request went to a backend
         local page_from_backend = page_from_this_route or state.error_page_from_other_backend
         if state.error_page_status and page_from_backend and ngx.status < 300 then

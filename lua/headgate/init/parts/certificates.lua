@@ -1,7 +1,6 @@
 --- Creates the objects that parse, cache, preload and choose TLS certificates.
--- The daemon pushes two kinds of objects into shared memory (core.dict): "sni" maps a hostname to the ID of a certificate, and "cert" is
--- the certificate with its key. During a handshake, a worker looks up both, and keeps the certificate in an LRU cache once OpenSSL has
--- parsed it. core.meta is a second shared dictionary, with metadata about the pushed objects.
+-- The daemon pushes two kinds of objects into shared memory: "sni" maps a hostname to the ID of a certificate, and "cert" is the
+-- certificate with its key. During a handshake, a worker looks up both, has OpenSSL parse the certificate, and caches the result.
 local ffi = require "ffi"
 local ssl = require "ngx.ssl"
 
@@ -19,8 +18,8 @@ local ngx = ngx
 local state = core.state
 local has_host = core.has_host
 
--- A parsed certificate takes 10 KiB (ECDSA) to 30 KiB (an RSA chain) in each of up to 64 workers. A
--- cache miss makes a full handshake 2.6 times as expensive.
+-- How many parsed certificates a worker caches. Each takes 10 KiB (ECDSA) to 30 KiB (an RSA chain) in each of up to 64 workers. On the
+-- other hand, a cache miss makes a full handshake 2.6 times as expensive.
 local CACHE_CAPACITY = 1024
 
 --- Free a parsed certificate. OpenSSL counts the references of open connections itself.
@@ -34,11 +33,12 @@ local function free_certificate(parsed)
     end
 end
 
--- state:kind(kind, build) returns a per-worker cache of the daemon's objects of that kind, each converted by build.
+-- A worker has two caches. This first one holds the pushed "cert" objects by ID, each converted by build_certificate.
 local certificates = state:kind("cert", certificate.build_certificate)
--- The cache of parsed certificates. Its callback runs for each certificate that is removed. If the certificate was evicted, the callback
--- gets its ID, and drops it from `certificates` too. If a newer version has replaced it under the same ID, `id` is nil.
-local cache = lru_cache.new(CACHE_CAPACITY, function(parsed, id)
+-- The second one limits how many of them are in parsed form. It calls the function below for each certificate that it removes. After an
+-- eviction, the function gets the ID, and drops the certificate from the first cache too. If a newer version has merely replaced the
+-- certificate, `id` is nil.
+local parsed_cache = lru_cache.new(CACHE_CAPACITY, function(parsed, id)
     free_certificate(parsed)
     if id then
         certificates:forget(id)
@@ -58,23 +58,24 @@ local function reject(reason)
     return ngx.exit(ngx.ERROR)
 end
 
--- The first function chooses the certificate for a hostname. The second returns a parsed certificate from the cache.
+-- certificate_of_host chooses the certificate for a hostname. parsed_certificate returns a certificate in parsed form, from the cache.
 local certificate_of_host, parsed_certificate = certificate.new({
     ssl = ssl, state = state, settings = core.settings, report = core.report,
     sni = state:kind("sni", certificate.build_sni),
     certificates = certificates, reject = reject,
-    -- Report whether a virtual host exists. Its key is the hostname, followed by a suffix for its Ingress class that begins with a slash.
-    -- `name` comes from the client. With a slash in it, the client could select a host of another class, so such a name never matches.
+    -- Report whether a virtual host exists. A host of an Ingress class with its own addresses has a suffix in its key, as in
+    -- "shop.test/@internal". `name` comes from the client, who could select that host by sending the whole key. So a name with a slash
+    -- never matches.
     has_host = function(name, suffix)
         return not name:find("/", 1, true) and has_host(name .. suffix)
     end,
-    cache = cache,
+    cache = parsed_cache,
     log = function(...) ngx.log(ngx.ERR, ...) end,
 })
 
 -- Parses certificates before any client asks for them.
 local preloader = preload.new({
-    meta = core.meta, parsed = parsed_certificate, cache = cache,
+    meta = core.meta, parsed = parsed_certificate, cache = parsed_cache,
     warm_key = private_key.warm, -- makes a throwaway signature, which speeds up the key's first handshake
     later = core.timers.later, -- runs a function in a timer
     exiting = ngx.worker.exiting,
@@ -85,8 +86,8 @@ local preloader = preload.new({
     end,
 })
 
--- Shared memory survives a reload, so it may have been filled by an older release, which kept no list of the certificates to preload. Build
--- that list if it is missing.
+-- Shared memory survives a reload, so it may have been filled by an older release, which kept no list of the certificates to preload. If
+-- the list is missing from core.meta, build it from the pushed objects in core.dict.
 preload_list.ensure(core.meta, core.dict)
 -- On a reload, parse the certificates in the master process, while the old workers keep serving. Do not do that at the first start, because
 -- clients would have to wait. config.load is 1 at the first start, and increases with each reload.

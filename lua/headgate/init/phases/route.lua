@@ -49,7 +49,7 @@ local regex_budget = routing.regex_time -- limits the time that one request may 
 local re = routing.re
 local find_or_respond_503 = routing.find_or_respond_503 -- re.find for rewrites, which must not continue if the regex engine fails
 local router = routing.router
-local make_listener_aware = routing.make_listener_aware -- wraps a router so that it takes the request's Gateway listener into account
+local make_listener_aware = routing.make_listener_aware -- wraps a router so that it finds only the hosts of the request's listener
 local detailed_router = routing.detailed_router -- keeps all fields of each route, which `headgate explain` needs
 local request_ids = telemetry.request_ids
 local metrics = telemetry.metrics
@@ -74,8 +74,9 @@ local global_rule_deps = {
 --- The header_filter_by_lua handler that sets the response headers that are configured for all hostnames.
 _M.set_headers = global_rules.header_filter(global_rule_deps)
 
---- Build a routing handler. This function is called twice below: once for client traffic, and once for `headgate explain`. `deps` holds the
--- dependencies that differ between the two. The comments at those two calls explain its fields. Neither call sets all of them.
+--- Build a routing handler. There are two: one for client traffic, and one for `headgate explain`. `deps` holds what differs between them,
+-- and a field that is missing turns its feature off. For example, explain has no `metrics` and no `shedding`, and client traffic has no
+-- `explain`.
 local function new_route_handler(deps)
     -- The dependencies that all routing modules share.
     local context = {
@@ -87,13 +88,14 @@ local function new_route_handler(deps)
         }),
         headers = {
             remove_forged = remove_forged_headers, find = headers.find, set_request_id = request_ids.set,
-            write = deps.write_backend_headers or function() end, -- Without it, nginx.conf sets the backend's headers.
+            write = deps.write_backend_headers or function() end, -- does nothing if nginx.conf sets the backend's headers
         },
     }
     -- Rejects a path that could bypass an access check. For example, nginx routes "/public/..;/admin" to /public, but some backends
     -- serve it as /admin. With loose_paths, the check also covers paths that differ only in case or in a trailing slash.
     local ambiguity_check = ambiguity.new({
-        router = deps.unrecorded_router or deps.router, filters = filters, loose = config.loose_paths,
+        router = deps.unrecorded_router or deps.router, -- `headgate explain` must not record this check's lookups
+        filters = filters, loose = config.loose_paths,
     })
     local backend_selector = backend.new(context, {
         upstreams = deps.upstreams, random = math.random, peers = deps.peers, bodies = deps.body_space,
@@ -128,8 +130,8 @@ local route_client_request = new_route_handler({
     metrics = config.metrics and metrics or nil,
     begin_trace = tracer and tracer.begin,
     body_space = body_space, -- reserves disk space for buffered bodies
-    -- The name of the nginx location that has the default settings, and also runs filters. A route with filters normally needs an internal
-    -- redirect to its location. If that location is this one, and the filters need no later phase, they run at once instead.
+    -- The name of the nginx location that runs filters with the same settings as "location /". A route with filters normally needs an
+    -- internal redirect to its location. If that location is this one, the filters can often run during routing, without the redirect.
     default_filter_location = config.plain_steps,
     -- Picks the nginx locations that enforce concurrency limits.
     concurrency_limits = limited.new(config, upstreams),
@@ -149,8 +151,8 @@ _M.route = last_request.around(route_client_request, { get = get_variable, count
 if config.acme then
     _M.route = acme.around(_M.route, {
         ngx = ngx, get = get_variable, meta = meta, decode = cjson.decode,
-        -- An Ingress class can listen on its own IP addresses. This reports whether the hostname `name` is not served on the address at
-        -- which the request has arrived, because the two belong to different classes. The token is then not served either.
+        -- An Ingress class can have its own IP addresses. For example, a hostname of the class "internal" is not served on the public
+        -- address, and neither is its ACME token. Return true if the request has arrived at such a wrong address for `name`.
         is_in_other_class = function(name)
             local stamp = state:stamp()
             return routing.listeners:withholds(routing.current_port(stamp), name, stamp)
@@ -158,11 +160,12 @@ if config.acme then
     })
 end
 
---- These two handlers are for nginx versions that cannot serve cleartext HTTP/2 (h2c) and HTTP/1.1 on one port. route_or_h2c
--- replaces `route`, and detects the HTTP/2 preface. switch_to_h2c is the rewrite_by_lua handler that then switches the connection.
+--- These two handlers are for nginx versions that cannot serve cleartext HTTP/2 (h2c) and HTTP/1.1 on one port:
+--   route_or_h2c   takes the place of _M.route, and also detects the HTTP/2 preface
+--   switch_to_h2c  is the rewrite_by_lua handler that then switches the connection to HTTP/2
 _M.route_or_h2c, _M.switch_to_h2c = h2c.new({ ngx = ngx, status = response_status, route = _M.route })
 
--- Wrappers around the real lookups, which record each result for `headgate explain`.
+-- For `headgate explain`, wrap the router, the upstreams and the IP allow-lists, so that the result of each lookup is recorded.
 local recorder = explain.watch({
     router = detailed_router, upstreams = upstreams,
     clients = client_lists, address = function() return ngx.var.remote_addr end,

@@ -31,7 +31,7 @@ local state = core.state -- this worker's view of the configuration that the dae
 local variables = core.variables -- fast access to nginx variables through the FFI
 local peer_registry = balancing.peers -- the runtime state of the backend endpoints
 local upstreams = balancing.upstreams
-local retry_detector = balancing.spare_try -- tests whether this nginx build retries a request whose keepalive connection was dropped
+local retry_detector = balancing.spare_try -- finds out whether this nginx build retries by itself after a dropped keepalive connection
 local request_ids = telemetry.request_ids
 local metrics = telemetry.metrics
 local trace_ids = telemetry.trace_ids
@@ -61,15 +61,15 @@ end
 --- Clean up the counters of dead workers and the shared stores, unless another worker has done so within the last second.
 -- It is harmless if two workers run this at the same time.
 local function clean_shared_memory()
-    -- The entry "reaped" holds the monotonic time of the last cleanup. An entry that expires after a second would be simpler, but
-    -- expiry follows the wall clock, which can be set back.
+    -- The entry "reaped" holds the monotonic time of the last cleanup by any worker. An entry that expires after a second would be simpler,
+    -- but expiry follows the wall clock, which can be set back.
     local now = monotonic_now()
     local last_cleanup = peers_dict:get("reaped")
     if last_cleanup and now - last_cleanup < 1 then
         return
     end
     local recorded = peers_dict:safe_set("reaped", now)
-    if not recorded then
+    if not recorded then -- the dict is full, so the other workers would not learn of this cleanup
         return
     end
     local is_worker_alive = siblings.new(io.open)
@@ -95,10 +95,10 @@ local function tick()
         end
     end
     load_number.make_current(meta_dict, own_load_number) -- publishes our number, unless a higher one is published
-    -- Forget the objects that the daemon has deleted. state:sweep() drops them from this worker's caches, and reports whether anything was
-    -- deleted. peer_registry:sweep() has other periodic work too, so it always runs. If it gets the function keep_or_evict_upstream, it
-    -- also checks whether each upstream still exists, which is only needed after a deletion.
+    -- Drop the objects that the daemon has deleted from this worker's caches.
     local saw_deletion = state:sweep()
+    -- The peer registry always has periodic work, such as ending ejections. After a deletion, it also gets keep_or_evict_upstream, and
+    -- calls it for each upstream to find the deleted ones.
     local check_upstream = saw_deletion and keep_or_evict_upstream or nil
     peer_registry:sweep(check_upstream, state.yield)
     clean_shared_memory()
@@ -141,8 +141,8 @@ function _M.start()
     worker_report.pid = ngx.worker.pid()
     worker_report.generation = config.generation -- a hash of the nginx.conf with which this worker was started
     if ngx.worker.id() then -- nginx's cache manager and cache loader have no ID
-        -- register() sets a marker, and returns the function that removes it. The report calls that function at an orderly exit. So a
-        -- marker that is left behind reveals a crash.
+        -- register() puts a marker into shared memory, and returns the function that removes it. That function runs when the worker exits
+        -- normally. So a marker that is left behind reveals a crash.
         worker_report.on_leave = crashes.register(meta_dict, ngx.worker.id(), own_load_number, monotonic_now())
     end
     metrics.pid = worker_report.pid

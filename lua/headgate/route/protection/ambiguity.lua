@@ -5,10 +5,10 @@
 -- The examine_* functions return the reason for rejecting, or a false value. See docs/design/path-normalization.md.
 --
 -- There are two kinds of access checks:
---   - Most, such as a login or an IP allow-list, give the same result for every path. checks.of(route) is the set of these checks. A
---     request must pass the checks of its own route anyway, so it is enough that their set includes the set of the reading's route.
+--   - Most, such as a login or an IP allow-list, give the same result for every path. checks.of(route) is the set of these. If the
+--     request's own route has { login, allow-list }, a reading whose route has only { login } is harmless.
 --   - Deny rules depend on the path, so we evaluate them again for each reading. They are the rules of an nginx snippet, and a route's
---     deny prefixes (route.closings), which are paths that the route must not serve because another rule protects them.
+--     deny prefixes (route.closings). For example, if the protected rule for /admin cannot be served, the route for "/" must deny /admin.
 --
 -- `r` is the request, and r.route is the route that it has really matched. A host has routing rules. Such a rule has one route, or several
 -- weighted ones (rule.variants) if it splits traffic.
@@ -31,12 +31,13 @@ local UNLISTED_PATH = "/" .. UNUSED_BYTE
 local UNDECIDED = "the path has too many readings, or a regular expression cannot be run on one, "
     .. "and other paths of the host have checks that this route lacks"
 
---- Collect checks.of(route) for all routes of a host. The result has each distinct, non-empty set of checks as a key. It is NONE if no
--- route has a check, and is cached in host.check_sets.
+--- Return the different sets of checks that the routes of a host have, as the keys of a table. The result is NONE if no route has a check.
+-- It is cached in host.check_sets.
 local function get_check_sets(host)
     if not host.check_sets then
         local sets = {}
-        -- A Gateway API host is a list of rules, and an Ingress host is a list of routes.
+        -- An entry is one of three things: a Gateway API rule with several routes (variants), such a rule with one route, or a route of an
+        -- Ingress.
         for _, entry in ipairs(host) do
             local routes = entry.variants or { entry.route or entry }
             for _, route in ipairs(routes) do
@@ -84,8 +85,8 @@ function _M.new(deps)
         if host.single_route == route and not route.closings then
             return false
         end
-        -- Shortcut: an earlier call has found that the host has no checks. This applies only to an Ingress host, which has no `listener`.
-        -- The requests of a Gateway API host can fall back to other hosts, which may have checks.
+        -- Shortcut: an earlier call has found that the host has no checks. That is enough only for an Ingress host. A Gateway API host,
+        -- which has a `listener`, can pass requests on to other hosts, and those may have checks.
         if host.check_sets == NONE and not host.listener then
             return false
         end
@@ -109,7 +110,8 @@ function _M.new(deps)
         if deny_prefix_route then
             return deny_prefix_route
         end
-        -- Ask the route's filters for a dry run, with a made-up request that has the reading's path.
+        -- Ask the route's filters for a dry run, with a made-up request that has the reading's path. route.steps is nil for a route without
+        -- filters.
         local refused = route.steps and deps.filters.refuses({
             host = reading.host, route = route, path = reading.path, captures = captures,
             listener = r.listener, stamp = r.stamp, phase = r.phase,
@@ -147,8 +149,8 @@ function _M.new(deps)
 
     --- Route one reading, and return a reason to reject the request if a matching rule would block that reading.
     -- @tparam table reading has the fields host and path, and also name if the hostname differs from $host
-    -- @tparam boolean is_routed_path true if this is the path by which the request was really routed. Its own route checks it anyway, so
-    --   only the app-root case and the loose rules below can block it.
+    -- @tparam boolean is_routed_path true if the request was really routed by this path. The rule that matches it is then not examined,
+    -- because the request must pass that rule's checks anyway.
     local function examine_reading(r, reading, is_routed_path)
         local rule, err = router:rule(reading.host, reading.path)
         local loose_rules = NONE -- the rules that match only if letter case and a trailing slash are ignored
@@ -197,10 +199,10 @@ function _M.new(deps)
                 if err then
                     return UNDECIDED
                 end
-                -- For an Ingress, each lookup returns a new rule table, so equal rules can be recognized only by their route. A Gateway API
-                -- rule that splits traffic has no `route`, and is compared directly.
-                local other_match = rule_without_escapes.route or rule_without_escapes
-                local rule_has_escape = rule and (rule.route or rule) ~= other_match
+                -- Compare the routes of the two rules, because a lookup on an Ingress host returns a new rule table each time. A Gateway
+                -- API rule that splits traffic has no `route`, so that rule itself is compared.
+                local match_without_escapes = rule_without_escapes.route or rule_without_escapes
+                local rule_has_escape = rule and (rule.route or rule) ~= match_without_escapes
                 local reason = rule_has_escape and examine_reading(r, { host = host, path = path, name = name })
                 if reason then
                     return reason
@@ -221,9 +223,8 @@ function _M.new(deps)
         end
         r.matched_rule = r.matched_rule or router:rule(r.host, r.path) -- the rule of the real request, for find_blocking_route
         for i, path in ipairs(paths) do
-            -- The first reading is the target's path with only its harmless escapes decoded. The router has used the same path (r.path),
-            -- unless nginx had to normalize it further. If `name` is set, the hostname may differ from the routed one, so no reading counts
-            -- as routed.
+            -- Only the first reading can be the path that the router has used (r.path). It is the target's path with only its harmless
+            -- escapes decoded. With `name`, the reading is for another hostname, so it never counts as routed.
             local is_routed_path = i == 1 and not name and path == r.path
             local reason = examine_reading(r, { host = host, path = path, name = name }, is_routed_path)
             if reason then
@@ -243,19 +244,19 @@ function _M.new(deps)
         if not names then
             return "the host name is too long, and has characters that no name may have"
         end
-        -- Part of the hostname may even end up in the path. A backend that joins the Host "a.example\admin" and the target "/x" into one
-        -- URL reads the path as "/admin/x". path_prefix is then "\admin", and joined_target is "/admin/x". The gsub drops the backslash.
+        -- Part of the hostname may even end up in the path. For example, a backend may join the Host "a.example\admin" and the target "/x"
+        -- into one URL, and read its path as "/admin/x". path_prefix is then "\admin". The gsub turns "/\admin" into "/admin".
         local joined_target = path_prefix and gsub("/" .. path_prefix, "^/\\", "/") .. target
         local reason = joined_target and examine_all_readings(r, r.host, joined_target, name)
-        for _, other in ipairs(names) do
+        for _, other_name in ipairs(names) do
             -- reject_status is set if the gateway refuses requests for this hostname. r.stamp is the version of the configuration.
-            local host, load_failed, reject_status = router:host(other, r.stamp)
+            local host, load_failed, reject_status = router:host(other_name, r.stamp)
             if not reason and (load_failed or reject_status) then
-                reason = format('a backend may read the host name as "%s", which is refused', other)
+                reason = format('a backend may read the host name as "%s", which is refused', other_name)
             elseif not reason and host then
-                reason = examine_all_readings(r, host, target, other)
+                reason = examine_all_readings(r, host, target, other_name)
                 if not reason and joined_target then
-                    reason = examine_all_readings(r, host, joined_target, other)
+                    reason = examine_all_readings(r, host, joined_target, other_name)
                 end
             end
         end
@@ -268,11 +269,12 @@ function _M.new(deps)
     local function examine_rewrite(r)
         local route, snippet, path = r.route, r.snippet, r.path
         local has_rewrite_filter = route.steps and route.steps.rewrite
-        -- A snippet can change the path in two ways. After a rewrite directive, is_internal_request is set. And scope.target is the path of
-        -- a proxy_pass directive that applies to the request.
+        -- A snippet can change the path with two directives: rewrite, which sets is_internal_request, and proxy_pass, whose path is in
+        -- scope.target.
         local rewritten_by_snippet = snippet and (snippet.is_internal_request or snippet.scope.target)
-        -- The annotation rewrite-target (route.rewrite) has not been applied yet, so compute its result here. It does not apply at all if a
-        -- snippet has made the path final (r.keeps_path). For the other kinds of rewrite, r.path is examined as it is.
+        -- The annotation rewrite-target (route.rewrite) is applied later, so compute its result here, unless a snippet has made the path
+        -- final (r.keeps_path). After a rewrite filter or a snippet, r.path is examined as it is. Without any rewrite, there is nothing to
+        -- examine.
         if route.rewrite and not r.keeps_path then
             path = rewrite.build(route.rewrite, r.captures, escape)
         elseif not has_rewrite_filter and not rewritten_by_snippet then
@@ -344,8 +346,9 @@ function _M.new(deps)
         if not reason and r.rerouted and not r.fetches_error_page then
             reason = examine_all_readings(r, r.host, escape(r.rerouted))
         end
-        -- A snippet may limit or rewrite a reading such as /login, but not the real path /login;x. r:evades() reports that. The method
-        -- exists only if find_denying_route has run a snippet; see filter/snippet/dry_run.lua.
+        -- A snippet may limit or rewrite a reading, but not the real path. For example, a rate limit for /login does not count /login;x,
+        -- which a backend may serve as /login. r:evades() reports such a case. The request has that method only if find_denying_route has
+        -- made a dry run of a snippet.
         if not reason and r.evades and r:evades() then
             reason = "a backend may read the path as one that a snippet limits or rewrites"
         end

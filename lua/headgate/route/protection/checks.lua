@@ -13,9 +13,10 @@ local ipairs, pairs, tostring, type = ipairs, pairs, tostring, type
 local _M = {}
 
 local NONE = {}
-local CLOSED = { closed = true } -- the set of a route that rejects all requests
+local CLOSED = { closed = true } -- the set of a closed route; no other route has the check "closed", so no request has passed it
 -- Deny rules, such as a snippet's "location /admin { deny all; }", give a different result for each path. Passing them for one path proves
--- nothing about another path, so there is no point in comparing them. A route with any deny rules just has this marker in its set.
+-- nothing about another path, so they are not compared. A route with any deny rules just has this marker in its set. The marker's text has
+-- no meaning.
 local HAS_DENY_RULES = "bans"
 
 --- Serialize a value canonically, so that equal values give equal strings.
@@ -38,14 +39,15 @@ local function serialize(value, ignored)
     return "{" .. concat(parts, ",") .. "}"
 end
 
---- Return a "describer" for one filter module. That is a function(conf, route) that takes the filter's settings, and returns one string for
--- each check. By default, all settings together are one check. A module can describe itself instead with handler.checks, for example to
--- return one string per policy.
+--- Return the "describer" of one filter module: a function(conf, route) that turns the filter's settings into one string for each check. By
+-- default, all settings together are one check. A module can supply its own describer in handler.checks, for example to return one string
+-- per policy.
 local function new_describer(filter)
     local custom_describer = filter.handler.checks
-    local part = filter.handler.part -- if set, the module handles only this field of the filter's settings
+    local part = filter.handler.part -- for example, "password" means that the module handles only conf.password
     -- The setting `owner` says whether a policy is attached to the Gateway or to the route. Ignore it, because the check is the same.
     local ignored = { owner = true }
+    -- The filter lists further settings that do not change who is admitted, such as the realm of a login.
     for _, field in ipairs(filter.ignored or NONE) do
         ignored[field] = true
     end
@@ -77,15 +79,15 @@ end
 
 --- Describe authentication with the annotation "satisfy: any". A client needs to pass only one of the alternatives, so being admitted
 -- does not prove that it has passed any particular one. Together they are therefore a single check.
--- @tparam table alternatives the list of the descriptions of the authentication methods. A client can also be admitted by its IP, so this
---   function adds the IP rules to the same table as named fields, and serializes everything together.
+-- @tparam table alternatives has one description for each authentication method, such as a password. This function adds the ways to be
+-- admitted by client IP, and turns the whole table into one string.
 -- @tparam table auth the settings of the filter "auth"
 local function describe_satisfy_any(alternatives, auth, route)
     alternatives.byAddress = auth.byAddress -- whether an allowed client IP is enough
     alternatives.clients = route.clients -- the name of the IP allow-list
     local snippet = route.steps.rules or NONE -- "rules" is the filter that runs configuration snippets
     if snippet.restricts then -- the snippet rejects some requests, so it may have allow and deny directives
-        alternatives.lists = snippet.id -- the snippet's ID stands in for those directives
+        alternatives.lists = snippet.id -- routes with the same snippet have the same directives
     end
     return serialize(alternatives, NONE)
 end
@@ -123,7 +125,7 @@ function _M.build(route)
     if allow_list_name and not (filters.auth or NONE).any then
         descriptions[#descriptions + 1] = allow_list_name
     end
-    local deny_prefixes = route.closings -- paths that this route must not serve, because another rule protects them
+    local deny_prefixes = route.closings -- for example /admin on the route for "/", if the protected rule for /admin cannot be served
     local snippet = filters.rules or NONE
     if deny_prefixes or snippet.restricts then
         descriptions[#descriptions + 1] = HAS_DENY_RULES
@@ -147,10 +149,9 @@ function _M.build(route)
     return set
 end
 
---- Return the set of a route, which the router has stored in route.checks. A closed route, which rejects all requests, has a check that no
--- request can pass.
+--- Return the set of a route's checks. The router has built it with build(), and stored it in route.checks.
 function _M.of(route)
-    if route.unavailable == true then -- the field can also be "guarded", for an open route that has checks or filters
+    if route.unavailable == true then -- the route is closed; an open route has nil or "guarded" in this field
         return CLOSED
     end
     return route.checks or NONE

@@ -39,10 +39,10 @@ local function load_score(self, peer, ctx)
     end
     local load = self.in_flight(peer)
     if peer.share then
-        -- Dividing by the share makes a peer in slow start look busier, but would leave an idle peer at 0. So the new request is added
-        -- before the division, and subtracted afterwards. With a share of 0.25, an idle peer competes as if it had 3 requests.
+        -- Make a peer in slow start look busier, by dividing its load by its share. A load of 0 would stay 0, so count the new request in,
+        -- and take it out again afterwards. With a share of 0.25, an idle peer gets (0 + 1) / 0.25 - 1 = 3.
         load = (load + 1) / peer.share - 1
-        self.saw_slow_start = true -- read by pick()
+        self.saw_slow_start = true -- tells pick() that the scan has met a peer in slow start
     end
     return load / peer.weight
 end

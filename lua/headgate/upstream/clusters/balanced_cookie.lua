@@ -4,9 +4,9 @@
 --      a secret, so a client cannot forge a key for another cluster.
 --   2. The cluster's consistent hash ring maps the whole key to a peer, the key's "owner".
 --
--- A key without a tag was issued when the upstream had only one cluster, and still belongs to that cluster. The client then gets a tagged
--- key for the same peer. Anybody can forge an untagged key, and must not reach a retired cluster that way. So such a key works only while
--- its cluster is `in_use`, which means that the cluster has a weight above 0 or is a standby for the others.
+-- A key without a tag was issued when the upstream had only one cluster. It still selects that cluster, and the client then gets a tagged
+-- key for the same peer. But anybody can make up an untagged key, and must not reach a retired cluster that way. So untagged keys are
+-- ignored unless that cluster is `in_use`: it has a weight above 0, or is a standby for the others.
 --
 -- `ctx` is the balancer's state for the current try. ctx.tried is the set of addresses that have already failed this request.
 local directory = require "headgate.upstream.affinity.directory"
@@ -18,7 +18,7 @@ local _M = {}
 local mt = { __index = _M }
 
 local TAG_LENGTH = 12
--- choice:search(ctx, text, callback) chooses a cluster by the hash of `text`. Without a text, it chooses by the clusters' weights.
+-- The `key` argument of choice:search(), which chooses a cluster by the hash of that key. With nil, it chooses by the clusters' weights.
 local CHOOSE_BY_WEIGHT = nil
 -- How many random keys are tried to find one whose peer is available.
 local NEW_KEY_ATTEMPTS = 20
@@ -62,8 +62,9 @@ end
 --   cookie    the cookie's settings. cookie.key is the secret for the tags. With changeOnFailure, a session whose peer fails is
 --             replaced by a new session, instead of returning to that peer later.
 --   id        the upstream's ID; it serves as the secret if cookie.key is missing
---   key       unrelated to session keys. If the upstream balances by hash, hashed.pick() reads the text to hash from this object.
---   kind      lets affinity.lua recognize two affinities of the same kind
+--   key       reads the text that the upstream's load-balancing algorithm hashes, such as a header; not a session key. Only hashed.pick()
+--             uses it.
+--   kind      identifies the kind of affinity; affinity.lua compares it with that of the previous configuration
 --   ngx, random, crc32
 --   clusters  the upstream's clusters
 --   first     the name of the cluster to which untagged keys belong
@@ -105,7 +106,7 @@ end
 --- Look up the session in the request's cookie. A test request may be restricted to one cluster (ctx.cluster). Its session is then ignored
 -- if it is in another cluster.
 -- @treturn table|nil the peer to use, or nil if the session has none for this request
--- @treturn boolean|nil only matters without a peer: true if the client must keep its cookie, so that no new session may begin
+-- @treturn boolean|nil true if the client keeps its cookie even without a peer. The caller must then not begin a new session.
 local function resume_session(self, ctx)
     local key, is_ingress_nginx_format = self.jar:read()
     if not key then
@@ -117,21 +118,24 @@ local function resume_session(self, ctx)
     if not cluster or cluster.size == 0 or must_use_other_cluster then
         return nil
     end
+    -- The format of the cookie says which ring has issued the key: that of ingress-nginx, or our own.
     local ring = ring_of(cluster, self.crc32, is_ingress_nginx_format)
     local owner = ring:owner(key)
     local owner_is_at_limit = owner.full -- it has its maximum of concurrent requests, which is no failure
-    -- resumable(peer, tried) is false if the peer is unavailable, for example ejected, or if it is in the optional set `tried`.
+    -- resumable() is false if the peer is unavailable, for example ejected. With a second argument, it is also false if the peer has failed
+    -- this request.
     local owner_has_failed = not resumable(owner, ctx.tried) and not owner_is_at_limit
-    -- Keep the cookie if the owner can probably serve the client's next request. It probably can in two cases: it is merely busy, or it is
-    -- still up, even if it has just failed this request. With changeOnFailure, only the first case counts.
+    -- The client keeps its cookie if the owner is likely to serve its next request:
+    --   - The owner is merely at its limit.
+    --   - The owner is still up, although it may have failed this one request. changeOnFailure turns this case off.
     local keep_cookie = owner_is_at_limit
     if not keep_cookie then
         local owner_is_up = resumable(owner)
         keep_cookie = owner_is_up and not self.change_on_failure
     end
     if owner_has_failed then
-        -- Normally another peer of the same cluster stands in for the owner, below. In these cases, let the caller choose among all
-        -- clusters instead.
+        -- Normally another peer of the same cluster stands in for the owner. But leave the choice to the caller, among all clusters, if
+        -- changeOnFailure is set, if the cluster is retired, or if the request has failed there too often.
         local must_choose_cluster_again = self.change_on_failure or not cluster.in_use or self.choice:has_failed_repeatedly(cluster, ctx)
         if must_choose_cluster_again then
             return nil, keep_cookie
@@ -146,14 +150,13 @@ end
 
 --- Pick the peer of the request's session, or begin a new session. pick_by_algorithm is the upstream's ordinary load balancing.
 function _M:pick(upstream, ctx, pick_by_algorithm)
-    ctx.any = false -- consider only available peers
+    ctx.any = false -- true would also allow peers that are ejected, down or at their limit
     local peer, keep_cookie = resume_session(self, ctx)
     if not peer and not keep_cookie then
         -- Try to begin a session in each cluster, the best one first.
         peer = self.choice:search(ctx, CHOOSE_BY_WEIGHT, self.begin_session_in)
     end
-    -- There is no peer yet if the client keeps a session that cannot serve this request, or if no session could begin. Then hashed.pick()
-    -- lets the load-balancing algorithm pick a peer, and the cookie stays as it is.
+    -- If there is still no peer, the upstream's load-balancing algorithm picks one for this request, and the cookie stays as it is.
     return peer or hashed.pick(self, upstream, ctx, pick_by_algorithm)
 end
 

@@ -16,8 +16,8 @@
 --   standby             it is a backup for the clusters that have a weight
 --   in_use              its weight is above 0, or it is a standby
 --   healthy             it has a usable peer that is neither ejected nor down
---   serving             it gets first tries. Normally these are the healthy clusters with a weight. If there are none, the healthy
---                       standbys serve. If no cluster is healthy, all clusters with in_use serve.
+--   serving             it gets first tries. That is true for the first of these groups that is not empty: the healthy clusters with a
+--                       weight, the healthy standbys, and all clusters with in_use.
 --   draining_is_backup  its draining peers are a backup for its ready peers
 --   ready_algorithm, draining_algorithm  the algorithms that pick among its ready and its draining peers; nil without such peers
 local bit = require "bit"
@@ -41,8 +41,8 @@ local GOLDEN_STEP = 0.6180339887498949
 -- A 64-bit constant that mixes the bits of a hash: 2^64 divided by the golden ratio.
 local MULTIPLIER = 0x9e3779b97f4a7c15ULL
 
--- The algorithm "ewma" measures response times, so the balancer calls observe() and average() on it. If the clusters use that algorithm,
--- the chooser gets these two methods, which forward the calls to the algorithm of the peer's cluster.
+-- The algorithm "ewma" measures response times, and has two extra methods for that: observe() records a time, and average() returns a
+-- peer's average. If the clusters use "ewma", new() gives the chooser these two functions, which pass each call on to the peer's cluster.
 local function observe(_, peer, seconds, failed)
     local algorithm = peer.cluster and peer.cluster.ready_algorithm
     if algorithm and algorithm.observe then
@@ -65,8 +65,8 @@ end
 function _M.new(upstream, previous, deps)
     local self = {
         runtime = upstream.runtime, clusters = {},
-        -- upstream.reconnect is a short connect timeout, which the daemon sets only for peers that are reached through a node. So its
-        -- presence shows that the peers are NodePorts or similar, which should_retry_healthy_peers() needs to know.
+        -- The daemon pushes no flag for NodePorts. But it sets upstream.reconnect, a short connect timeout, only for peers that are reached
+        -- through a node.
         peers_are_node_ports = upstream.reconnect ~= nil,
         random = deps.random, crc32 = deps.crc32,
         last_fraction = previous and previous.last_fraction or deps.random(), -- the latest number of the GOLDEN_STEP sequence
@@ -134,8 +134,8 @@ local function index_by_hash(self, rank, hash)
             mixed = bxor(mixed, rshift(mixed, 32)) * MULTIPLIER
             -- A Lua number has 53 bits of precision, so the top 53 bits give a uniform number u in [0, 1).
             local u = tonumber(rshift(mixed, 64 - 53)) / 2 ^ 53
-            -- -log(u) / weight is like a random waiting time for an event with the rate `weight`. The score is its inverse, so the
-            -- cluster with the shortest wait wins, and that happens in proportion to its weight.
+            -- -log(u) / weight is the time until a random event that happens `weight` times per second. Of several such events, each comes
+            -- first in proportion to its weight. The score is the inverse of that time, so the highest score is the event that comes first.
             local score = self.weights[i] / -log(u)
             if score > highest then
                 best, highest = i, score
@@ -235,9 +235,9 @@ local function should_retry_healthy_peers(self, ctx)
     if not ctx.any or not self.peers_are_node_ports or not ctx.tried then
         return false
     end
-    -- A route with only one try may repeat a request after a dropped connection, but only on the same peer. balancer.lua then gives
-    -- ctx.tried a metatable that marks all other peers as tried. The fresh search in pick() ignores ctx.tried, and could choose one of
-    -- them.
+    -- A route with only one try may repeat a request after a dropped connection, but only on the same peer. The fresh search in pick()
+    -- could choose another peer, so such a request must not use it. For these requests, balancer.lua gives ctx.tried a metatable that marks
+    -- all other peers as tried.
     local is_limited_to_one_try = getmetatable(ctx.tried)
     return not is_limited_to_one_try
 end

@@ -2,8 +2,8 @@
 -- regardless of the settings with which its certificate was verified. Different settings must therefore never use the same address
 -- in the same pool. Otherwise, for example, a route that verifies the backend could reuse a connection that nobody has verified.
 --
--- Each combination of TLS settings and protocol is called an "owner", because it owns addresses in pools. A "lease" reserves all addresses
--- of one upstream in one pool for an owner. It lasts until the last idle connection that the owner may have left in the pool has timed out.
+-- So within a pool, each address belongs to one "owner": one combination of TLS settings and protocol. An owner reserves all addresses of
+-- an upstream at once, with a "lease". The lease lasts until the owner's last idle connection in the pool must have timed out.
 --
 -- For example, two routes reach 10.0.0.1:443, and trust different CAs. The first leases that address in pool 1, so the second gets
 -- pool 2. A third route with yet another CA can share either pool, as long as its backend has other addresses.
@@ -27,7 +27,7 @@ function _M.new(now)
     end
     return setmetatable({
         now = now, pools = pools,
-        leases = {}, -- the set of all leases, including replaced ones that still reserve their addresses
+        leases = {}, -- the set of all leases; one that gets no new requests stays here until its idle connections have timed out
         current_leases = {}, -- the leases that new requests get, by owner and upstream ID
         created_leases = 0, -- how many leases were created; selects the pool that a new lease tries first, which spreads them evenly
         swept_at = now(),
@@ -69,8 +69,8 @@ end
 
 --- Drop the leases whose idle connections have timed out.
 --
--- A lease's age is measured at the time of the previous sweep (swept_at), not at the current time. Suppose that the worker has just stalled
--- for a minute. A connection can then be past its timeout, although nginx has had no chance to close it. By the next sweep, it has.
+-- The age of a lease is measured up to the previous sweep (swept_at), and not up to now. Suppose that the worker has just stalled for a
+-- minute. A connection is then past its timeout, but nginx has had no chance to close it yet. It will have done so by the next sweep.
 local function sweep(self)
     for lease in pairs(self.leases) do
         local expired = lease.active_requests == 0 and self.swept_at - lease.last_used_at > IDLE_SECONDS
@@ -98,17 +98,19 @@ end
 local function new_lease(self, key, owner, runtime)
     local previous = self.current_leases[key]
     local lease = {
-        key = key, owner = owner, ready = runtime.ready, draining = runtime.draining,
-        addresses = {}, active_requests = 0, name = "headgate_https_unkept", -- an upstream block without keepalive; a pool replaces it
+        key = key, owner = owner,
+        ready = runtime.ready, draining = runtime.draining, -- take() compares these lists to notice a change of the upstream
+        addresses = {}, active_requests = 0,
+        name = "headgate_https_unkept", -- the upstream block without keepalive, which is used if no pool is found below
     }
     self.created_leases = self.created_leases + 1
     -- Choose where the search starts. Prefer the pool of the previous lease, which may still have idle connections for this owner.
     -- Otherwise start at a different pool each time.
-    local first = self.created_leases
+    local first_pool_number = self.created_leases
     if previous and previous.pool then
-        first = previous.pool.number
+        first_pool_number = previous.pool.number
     end
-    for i = first, first + POOL_COUNT - 1 do
+    for i = first_pool_number, first_pool_number + POOL_COUNT - 1 do
         local pool = self.pools[(i - 1) % POOL_COUNT + 1] -- wraps around from the last pool to pool 1
         local function is_free_or_ours(address)
             return pool.owner_by_address[address] == nil or pool.owner_by_address[address] == owner

@@ -1,8 +1,8 @@
 --- Applies a route's backend policy (timeouts, retries, session persistence and TLS) to each try of a request.
 -- A "peer" is an endpoint of the upstream, and "the balancer" is upstream/balancer.lua, which picks a peer for each try.
 --
--- nginx cannot wait between its own retries, but a policy may ask for a back-off. So a try that may be retried is made to end in an error.
--- nginx then goes to an error_page location, which calls retry() to wait, and then proxies the request again.
+-- A policy may ask for a pause (back-off) before a retry, but nginx cannot wait between its own retries. So this module lets the try end in
+-- an error. nginx then goes to an error_page location, where retry() waits. Afterwards that location proxies the request again.
 --
 -- A request calls begin() or secure() once, balance() before each try, retry() after a try that ended in error_page, and finish() at
 -- its end. For example, with one retry on status 503:
@@ -15,9 +15,9 @@ local balancer = require "headgate.upstream.balancer"
 local layout_matches = require("headgate.ffi.layout").fits
 local native = require "headgate.ffi.native"
 local pools = require "headgate.upstream.policy.pools"
--- The nginx variable $headgate_peer names the peer of the current try, such as "10.0.0.1:80", so that the log phase can count the try's
--- result for that peer. If the variable ends in this suffix, "-", the failure has already been counted, and must not be counted again.
--- The balancer appends the suffix when it gives up, and retry() appends it for the duration of a back-off.
+-- The nginx variable $headgate_peer names the peer of the current try, such as "10.0.0.1:80". The log phase reads it, and counts the try's
+-- result for that peer. A "-" at its end tells the log phase that the failure has already been counted. The balancer appends it when it
+-- gives up, and retry() appends it during a back-off.
 local FAILURE_COUNTED_SUFFIX = require("headgate.upstream.peers").REFUSED
 local reasons = require "headgate.telemetry.reason"
 local respond = require "headgate.http.respond"
@@ -135,7 +135,8 @@ function _M.new(deps)
         if session_peer and resumable(session_peer, ctx.tried) then
             peer = session_peer
         end
-        -- If the upstream spans several clusters, a test request may ask for a specific cluster. Do not resume a session in another one.
+        -- In an upstream that spans several clusters, a test request may ask for a specific cluster. resume_session() returns false if the
+        -- session's peer is in another one.
         if peer and upstream.clusters and not upstream.clusters:resume_session(peer) then
             peer = nil
         end
@@ -152,8 +153,8 @@ function _M.new(deps)
         return peer
     end
 
-    -- The balancer chooses a peer by calling upstream.affinity:pick(). To take over that choice, balance() hands it a wrapper in place of
-    -- the upstream. wrapper.affinity is this picker, wrapper.upstream is the real upstream, and all other fields are inherited from it.
+    -- The balancer chooses a peer by calling upstream.affinity:pick(). To take over that choice, balance() gives the balancer a wrapper
+    -- that looks like the upstream, except that its `affinity` is this picker. The real upstream is in wrapper.upstream.
     local picker = {}
     function picker.pick(_, wrapper, ctx, pick_by_algorithm)
         local policy = policies[request_key()]
@@ -197,10 +198,10 @@ function _M.new(deps)
         if policy.codes and policy.retries > 0 and not policy.streamed then
             codes = policy.codes
         end
-        -- Test policy.codes here, and not `codes`. On the last try, `codes` is nil, and the hooks must be called to forget the statuses of
-        -- the previous try.
+        -- The hooks are skipped only if the policy has no timeout, no TLS settings and no statuses to retry. That tests policy.codes, and
+        -- not `codes`: on the last try, `codes` is nil, but the hooks must still be called to forget the statuses of the previous try.
         if seconds == huge and not policy.codes and not policy.tls then
-            return -- The policy uses nothing that needs the hooks.
+            return
         end
         local timeout_ms = 0 -- no timeout
         if seconds < huge then
@@ -231,10 +232,12 @@ function _M.new(deps)
         if not policy then
             return upstream
         end
-        policy.runtime = upstream.runtime -- retry() records a failure in it, and takes it as the sign that the balancer has run
-        -- With a failure, nginx is about to retry at once. If the request has reached the peer, stop that retry, and leave the decision to
-        -- retry(), which applies the back-off and the route's number of retries.
-        -- The exception is a sticky session on a stale keepalive connection. Its peer is fine, but retry() would choose another one.
+        policy.runtime = upstream.runtime -- for retry(), which records a failure there; while it is nil, the balancer has not run
+        -- If `failure` is set, nginx is about to retry by itself, without a pause. If the request has reached the peer, stop that retry,
+        -- and leave the decision to retry(), which applies the back-off and the route's number of retries.
+        --
+        -- There is one exception: a sticky session whose keepalive connection was stale. Its peer is fine, so let nginx try it again.
+        -- retry() would choose another peer.
         local must_keep_peer = was_stale_connection and (policy.session_peer_name or is_sticky(upstream))
         local retries_with_backoff = failure and policy.retries and request_was_sent()
         if retries_with_backoff and not must_keep_peer then
@@ -271,7 +274,7 @@ function _M.new(deps)
     end
 
     --- Count a failed try against its peer, unless the balancer has already done so.
-    -- @treturn string the new value for $headgate_peer. It has no peer address and no suffix, because the try is over.
+    -- @treturn string the new value for $headgate_peer, without the peer's address and without the final "-"
     local function record_failure(policy, status)
         local peer_variable = get("headgate_peer") or ""
         local already_counted = peer_variable:sub(-1) == FAILURE_COUNTED_SUFFIX
@@ -296,8 +299,8 @@ function _M.new(deps)
     -- or waits for the back-off and returns, so that nginx proxies the request again.
     function self.retry()
         local policy = policies[request_key()]
-        -- Work out the status for the client in case there is no retry. nginx reports 502 whenever the balancer gave up, even after a
-        -- timeout. real_status() looks up the real cause, and returns 504 for a timeout.
+        -- Work out the status for the client in case there is no retry: 504 after a timeout, and otherwise normally 502. If the balancer
+        -- has given up, nginx reports 502 even after a timeout. So ask real_status(), which reads the cause from $headgate_peer.
         local status = last_value("upstream_status")
         if status ~= GATEWAY_TIMEOUT then
             status = balancer.real_status(get, BAD_GATEWAY)
@@ -321,7 +324,8 @@ function _M.new(deps)
         local peer_variable = record_failure(policy, failed_status)
         -- If the request ends during the back-off, the suffix keeps the log phase from counting this failure again.
         ngx.var.headgate_peer = peer_variable .. FAILURE_COUNTED_SUFFIX
-        -- Avoid this peer in the next try, unless it is the session's peer and has responded, although with an error.
+        -- Avoid this peer in the next try. The exception is a request with a session whose peer has responded, even with an error: that
+        -- peer is alive, so the session stays there.
         local session_peer_responded = policy.session_peer_name and discarded_status > 0
         if policy.current_address and not session_peer_responded then
             policy.tried = policy.tried or {}

@@ -45,7 +45,7 @@ local function prepare_conf(pdk, conf, policy_conf)
     conf.policy = policy_conf.policy
     conf.secret = assert(base64url.decode(conf.key))
     sessions.prepare(conf, pdk.max_header_bytes)
-    conf.identity = conf.key .. conf.id .. conf.policy -- equal for routes that share the same login, although each has its own `conf`
+    conf.identity = conf.key .. conf.id .. conf.policy -- each route has its own `conf`; this is equal if two routes share a login
     -- cache_key finds the session cookie by the end of its name, because a short string is faster to search for. A wrong match does no
     -- harm: sessions.read checks the full name.
     conf.cookie_name_suffix = conf.id:sub(-6) .. "="
@@ -94,7 +94,7 @@ function _M.new(pdk)
         now = pdk.now,
         group = pdk.group, -- sends data to the other gateway hosts
         defer = pdk.defer, -- runs a callback when the current request ends
-        proxy = base64url.encode(pdk.sign("oidc proxy"):sub(1, 6)), -- a short name of this proxy, the same in all its workers
+        proxy = base64url.encode(pdk.sign("oidc proxy"):sub(1, 6)), -- names this host's proxy; a session records who last refreshed it
     }
     function deps.count_login(conf, result)
         pdk.counter("logins_total", conf.policy, result)() -- pdk.counter returns a function that increments the metric
@@ -128,8 +128,8 @@ function _M.new(pdk)
         elseif verdict == recheck.REFUSE then
             return nil
         end
-        -- session.late is the deadline for the next refresh. Every refresh changes it, so comparing it afterwards shows whether
-        -- refresh.renew has really refreshed the session.
+        -- refresh.renew may return the session unchanged, for example if the provider is down. To find out, remember session.late, the
+        -- deadline for the next refresh, which every real refresh moves.
         local old_deadline = session.late
         local newest_session = session
         if ngx.now() >= refresh.due(session) then
@@ -138,7 +138,8 @@ function _M.new(pdk)
         if not newest_session then -- the provider has ended the session
             return nil
         end
-        -- Prepare the tokens that are forwarded to the backend. If the session lacks one of them, the user must log in again.
+        -- Prepare the request headers in which the backend gets the tokens. If the session lacks one of the tokens, the user must log in
+        -- again.
         local has_all_tokens = forwarded_tokens.offer(conf, newest_session)
         if not has_all_tokens then
             return nil
@@ -212,8 +213,8 @@ function _M.new(pdk)
             last_hit_request = r
             last_hit_entry = cached
         elseif header then
-            -- remove_sessions returns the original header, or nil if there was no session cookie to remove. It returns nil when a rewrite
-            -- makes the request pass through here a second time. In that case, keep the header that the first pass has saved.
+            -- remove_sessions returns the original header, or nil if there was no session cookie to remove. After a rewrite, the request
+            -- comes here a second time, and the cookie is already gone. So on nil, keep the header that the first pass has saved.
             r.sent_cookies = credentials.remove_sessions(r.find_header) or r.sent_cookies
         end
     end
@@ -255,7 +256,7 @@ function _M.new(pdk)
     end
 
     return {
-        remembers = true, -- identify returns the same claims table for many requests, so the caller may cache what it derives from it
+        remembers = true, -- tells the caller that a session's claims table is reused, so it may cache values that it derives from it
         build = build,
         early = supports_fast_path,
         identify = identify,

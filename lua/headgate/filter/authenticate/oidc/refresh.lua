@@ -8,7 +8,7 @@
 -- the cookie. The first request gets version 2 from the provider, and stores it in the dict under a key for version 1. The other nine
 -- requests do not call the provider.
 --
--- A session has two refresh times. session.late is the deadline, up to which this version is valid. session.due is a little earlier.
+-- A version is valid until the time session.late. The host that has created it starts the refresh a little earlier, at session.due.
 -- `conf` is a policy's OIDC configuration, and `r` is the request.
 local seal = require "headgate.filter.authenticate.oidc.seal"
 local sessions = require "headgate.filter.authenticate.oidc.session"
@@ -60,7 +60,7 @@ function _M.new(deps)
             refreshed, failure = client.build_session(conf, provider, r, tokens, session) -- verifies the tokens and builds the next version
         end
         if refreshed then
-            local cookie_value = sessions.seal(conf, r, refreshed) -- encrypts the session; here only to test its size
+            local cookie_value = sessions.seal(conf, r, refreshed) -- encrypts the session for its cookie, only to see whether it fits
             if not cookie_value then -- the session has become too large for its cookie
                 return ENDED
             end
@@ -69,10 +69,11 @@ function _M.new(deps)
         -- invalid_grant is routine: the refresh token has expired or was revoked.
         ngx.log(failure.code == "invalid_grant" and ngx.INFO or ngx.ERR, "policy ", conf.policy,
             ": a session is not refreshed: ", failure.why)
-        -- The provider has issued new tokens, but they cannot be verified right now. The new refresh token must not be lost. So make a next
-        -- version from the old claims and the new refresh token, and refresh that version soon.
+        -- The provider may have issued new tokens that cannot be verified right now. The old refresh token is then used up, so the new one
+        -- must not be lost. Make a next version that has the old claims and the new refresh token, and refresh it again after
+        -- RETRY_SECONDS.
         if tokens and failure.temporary and type(tokens.refresh_token) == "string" then
-            session.token = tokens.refresh_token -- the old token is no longer valid
+            session.token = tokens.refresh_token
             return client.schedule(session, RETRY_SECONDS) -- returns the session, with new times in `due` and `late`
         end
         return failure.temporary and POSTPONED or ENDED
@@ -82,8 +83,9 @@ function _M.new(deps)
     -- The result is stored in the dict under `key`, where it replaces the lock. A new version is encrypted with associated_data first.
     -- @return the next version of the session, ENDED or POSTPONED
     local function refresh_and_share(conf, provider, r, session, key, associated_data)
+        -- If the request ends before there is a result, release the lock.
         local run_cleanup_now = deps.defer(function()
-            if dict:get(key) == IN_PROGRESS then -- the request has ended without a result
+            if dict:get(key) == IN_PROGRESS then
                 dict:delete(key)
             end
         end)
@@ -92,7 +94,7 @@ function _M.new(deps)
         local encrypted_session = is_session and seal.encrypt(conf.secret, associated_data, result)
         local ttl = result == POSTPONED and RETRY_SECONDS or RESULT_SECONDS
         dict:set(key, encrypted_session or result, ttl)
-        run_cleanup_now() -- This deletes nothing, because the result has replaced the lock. It only keeps the cleanup from running later.
+        run_cleanup_now() -- deletes nothing, because the result has replaced the lock; run later, it could delete another request's lock
         if encrypted_session and deps.group then
             deps.group:copy("LOGIN", key, encrypted_session, RESULT_SECONDS) -- "LOGIN" is the message type
         end
@@ -102,8 +104,9 @@ function _M.new(deps)
     --- Refresh a session, or use the result of another request that has started first.
     -- @return the next version of the session, ENDED or POSTPONED
     local function next_version(conf, r, session)
-        -- The next version is stored encrypted, so that the dict exposes no credentials. Decrypting it takes the same associated data (as
-        -- in AEAD), which includes the old refresh token. So only a request that has the old cookie can read the next version.
+        -- The next version is stored encrypted, so that the dict exposes no credentials. The encryption is bound to `associated_data`
+        -- (AEAD), so decrypting needs the same text again. That text includes the old refresh token, so only a request with the old cookie
+        -- can read the next version.
         local associated_data = sessions.associated_data(conf, r, "after " .. session.token, session.domain)
         -- session.late changes with each refresh, so it identifies the version.
         local key = "oidc next " .. session.id .. " " .. session.late

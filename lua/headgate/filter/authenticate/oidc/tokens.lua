@@ -6,9 +6,9 @@ local parse_jwt = require("headgate.filter.authenticate.token").parse
 local _M = {}
 
 local EMPTY = {}
--- A session is refreshed after these fractions of its tokens' lifetime. The proxy that created the session refreshes it at the time
--- session.due. The proxies on other hosts wait until session.late. The remaining 10% lets a request reach the backend before its token
--- expires.
+-- A session must be refreshed before its tokens expire. For a token that lasts 1000 seconds, the proxy that created the session refreshes
+-- it after 750 (session.due). The proxies on other hosts wait for 900 (session.late), so that two hosts do not use the same refresh token.
+-- The last 100 seconds let a request reach the backend while its token is valid.
 local DUE_FRACTION, LATE_FRACTION = 0.75, 0.9
 
 -- Maps a session's claims table (the user's identity) to the headers for the backend. The claims serve as the key, because a request
@@ -78,21 +78,21 @@ function _M.offer(conf, session)
     return true
 end
 
---- Register the token headers on a route. declare_identity makes the gateway remove any value that the client has sent in such a header.
--- declare_handover registers a function that runs after all checks, and sets the headers.
--- Authorization is treated differently, because another login method of the policy, or the backend, may need the client's value. That
--- header is replaced only if a session has authenticated the request.
+--- Register the token headers on a route. The gateway then removes any value that the client has sent in them, and sets its own.
 function _M.declare(conf, route)
     if not conf.forwardTokens then
         return
     end
+    -- Authorization is not removed, because another login method of the policy, or the backend, may need the client's value. It is only
+    -- overwritten, and only if a session has authenticated the request.
     for _, name in pairs(conf.forwardTokens) do
         if name:lower() ~= "authorization" then
-            credentials.declare_identity(route, name:lower(), "policy") -- "policy" says who sets the header; the alternative is "server"
+            credentials.declare_identity(route, name:lower(), "policy") -- removes the client's value, because a policy sets this header
         end
     end
+    -- The gateway calls this callback after the request has passed all checks.
     credentials.declare_handover(route, function(r)
-        local claims = r[conf.policy] -- the request has claims under the policy's name only if this policy has authenticated it
+        local claims = r[conf.policy] -- the user's claims if this policy has authenticated the request, and nil otherwise
         local headers = claims and headers_by_claims[claims]
         for name, value in pairs(headers or EMPTY) do
             ngx.req.set_header(name, value)
