@@ -8,8 +8,8 @@
 --
 -- native.lua copies this function to a separate Lua state, so it can use neither upvalues nor ngx.
 -- @tparam string interface the C declarations that both Lua states share. The headgate_* types mostly mirror nginx's structs.
--- @tparam number exports the address of a C struct through which the main Lua state calls this code. The end of this file stores the
---   functions install() and schedule() in it, and its field `closed` counts the closed clients.
+-- @tparam number exports the address of a C struct that both Lua states share. This function stores two function pointers in it, install
+--   and schedule, for the main Lua state to call. Its field `closed` counts the closed clients.
 -- @tparam function open_table the constructor from connection_table.lua, which classifies the worker's connections
 -- @tparam function open_reserve the constructor from control_reserve.lua, which keeps spare descriptors for the control socket
 return function(interface, exports, open_table, open_reserve)
@@ -28,9 +28,9 @@ return function(interface, exports, open_table, open_reserve)
     -- Each *_SHARE is a fraction of the worker's connection limit. At 15/16 of the limit, nginx itself starts to close clients that have
     -- sent nothing yet, even healthy ones that it has only just accepted. To prevent that, this code starts to close connections at 7/8.
     local START_SHARE = 7 / 8
-    -- During a flood of slow connections, there must be room for BURST new clients between our threshold and nginx's. With a limit below
-    -- 512, the gap between 7/8 and 15/16 is smaller than that. Such a worker lowers its threshold during a flood, but never below
-    -- EARLIEST_SHARE. For example, with a limit of 256, nginx starts at 240. We normally start at 224, and in a flood at 240 - 32 = 208.
+    -- During a flood of slow connections, BURST new clients must fit between our threshold and nginx's. From a limit of 512, they always
+    -- do. But with a limit of 256, we normally start at 224 and nginx at 240, which leaves room for only 16. So in a flood, such a worker
+    -- starts at 208 instead. It never starts below EARLIEST_SHARE.
     local NGINX_CLOSES_SHARE = 15 / 16
     local EARLIEST_SHARE = 3 / 4
     local BURST = 32
@@ -39,17 +39,14 @@ return function(interface, exports, open_table, open_reserve)
     local MIN_IDLE_CLIENTS_SHARE = 1 / 32 -- this many idle keep-alive clients may always stay
     local MAX_CLOSED_AT_ONCE = 32
     local SCAN_LIFETIME_MS = 10000 -- after this time, the candidates are out of date
-    -- A scan gives each candidate a kind: "pooled" (group 2), "incomplete" (still in its handshake or headers), or "receiving" (still
-    -- sending a request body). A busy HTTP/2 connection keeps the kind "receiving" even after its upload has finished, so close() cannot
-    -- see that it has become healthy. To limit that risk, a scan expires sooner if its next candidate is of this kind.
-    local RECEIVING_SCAN_LIFETIME_MS = 1000
-    local RESCAN_SHARE = 1 / 256 -- how many calls to wait after a scan has found nothing; see should_scan()
+    local RECEIVING_SCAN_LIFETIME_MS = 1000 -- the same, if the next candidate is sending a request body; should_scan() has the reason
+    local RESCAN_SHARE = 1 / 256 -- after a scan that has found nothing, limit / 256 calls of make_room() pass without a scan
     local SAMPLE_SIZE = 128 -- how many numbers smallest() samples
     local USUAL_HEADER_TIMEOUT_MS = 60000 -- the assumed timeout of a connection that has no timer
     local SHUT_RDWR = 2
-    -- A flooding client that reconnects whenever we close it would keep the worker busy with TLS handshakes. So we count how many TLS
-    -- connections of each flooding client IP we close in a period of PERIOD_MS. Above this share, such as 4096 / 256 = 16 connections, we
-    -- close that IP's new connections before their handshake, until the period ends.
+    -- A flooding client that reconnects whenever we close it would keep the worker busy with TLS handshakes. So each flooding client IP may
+    -- reconnect only so often in each PERIOD_MS: with a limit of 4096, that is 4096 / 256 = 16 times. Once we have closed more of its TLS
+    -- connections than that, we close its new connections before their handshake, until the period ends.
     local TLS_RECONNECTS_SHARE = 1 / 256
     local PERIOD_MS = 1000
 
@@ -124,7 +121,8 @@ return function(interface, exports, open_table, open_reserve)
         for i = 1, math.min(#oldest, count) do
             local slot = oldest[i] % connections.slots
             local _, tail = connections.at(slot)
-            -- close() uses kind, serial_number and requests to detect that the connection has changed since the scan.
+            -- close() uses kind, serial_number and requests to detect that the connection has changed since the scan. The kind is "pooled"
+            -- (an idle backend connection), "incomplete" (still in its handshake or headers) or "receiving" (still sending a request body).
             table.insert(candidates, {
                 slot = slot, kind = connections.kind_of(slot),
                 serial_number = tonumber(tail.number), requests = tonumber(tail.requests),
@@ -132,8 +130,11 @@ return function(interface, exports, open_table, open_reserve)
         end
     end
 
-    -- Scan the table and rebuild the candidates. census() lists the slots of the three groups from the top of this file: `excess` is
-    -- group 1, `pooled` is group 2, and `incomplete` is group 3. Groups 2 and 3 are used only if group 1 yields no candidate.
+    -- Scan the table and rebuild the candidates. census() returns three lists of slots, one for each group of candidates:
+    --   excess      the slow connections of client IPs that have too many
+    --   pooled      the idle backend connections
+    --   incomplete  the connections of other clients that are still in their handshake or headers
+    -- The last two are used only if `excess` yields no candidate.
     local function scan()
         local census = connections.census()
         local spared = math.ceil(connections.limit * SPARED_SHARE)
@@ -224,9 +225,9 @@ return function(interface, exports, open_table, open_reserve)
                 return
             end
             time_out(oldest)
-            -- The first timeout does not close an HTTP/2 connection. nginx only sends GOAWAY, and lists the connection again as the newest
-            -- idle client (lingering close). A second timeout closes it. Without that, the count would not fall, and this loop would work
-            -- through all idle clients until it closes one that has only just connected.
+            -- The first timeout does not close an HTTP/2 connection. nginx only sends GOAWAY, and moves the connection to the end of the
+            -- idle list (lingering close), so the count stays the same. A second timeout closes it. Without that, this loop would go
+            -- through all idle clients, and end up closing one that has only just connected.
             local is_lingering = oldest.fd ~= -1 and connections.idle_clients() == count
             if is_lingering then
                 time_out(oldest)
@@ -239,6 +240,8 @@ return function(interface, exports, open_table, open_reserve)
     local function should_scan()
         local candidate = candidates[next_candidate]
         local lifetime = SCAN_LIFETIME_MS
+        -- A busy HTTP/2 connection keeps the kind "receiving" after its upload has finished, so close() cannot see that it has become
+        -- healthy. To limit the risk of closing it, scan again sooner.
         if candidate and candidate.kind == "receiving" then
             lifetime = RECEIVING_SCAN_LIFETIME_MS
         end
@@ -334,16 +337,16 @@ return function(interface, exports, open_table, open_reserve)
     exports.install = function(shape, trusted)
         connections = open_table(shape, ffi.string(trusted))
         normal_threshold = math.floor(connections.limit * START_SHARE)
-        local below_burst = connections.limit * NGINX_CLOSES_SHARE - BURST
+        local one_burst_below_nginx = connections.limit * NGINX_CLOSES_SHARE - BURST
         local earliest = connections.limit * EARLIEST_SHARE
-        threshold_in_flood = math.min(normal_threshold, math.floor(math.max(below_burst, earliest)))
-        local hook = cast("void (*)(headgate_event *)", on_accept)
+        threshold_in_flood = math.min(normal_threshold, math.floor(math.max(one_burst_below_nginx, earliest)))
+        local on_accept_pointer = cast("void (*)(headgate_event *)", on_accept)
         for slot = 0, connections.slots - 1 do
             local c = connections.at(slot)
             local is_listener = c.fd ~= -1 and cast("void *", c.read.handler) == cast("void *", C.ngx_event_accept)
             if is_listener then
                 local is_control_socket = reserve.adopt(c)
-                c.read.handler = is_control_socket and on_control_accept or hook
+                c.read.handler = is_control_socket and on_control_accept or on_accept_pointer
             end
         end
         return normal_threshold

@@ -1,8 +1,8 @@
 --- A faster replacement for ngx.var. LuaJIT can compile these functions, and they hash the name of a variable only once.
 --
--- The function behind ngx.var ends in a tail call, which LuaJIT cannot compile when a trace starts there. After some attempts, LuaJIT
--- blacklists that function and its callers. A request then costs 1.36 times the CPU of a static nginx, instead of 1.16 times. The functions
--- below avoid tail calls for the same reason. They write `local n = tonumber(x); return n` instead of `return tonumber(x)`.
+-- ngx.var is slow because its function ends in a tail call. LuaJIT cannot compile that call if a trace (a unit of compiled code) starts in
+-- the function. After some attempts, it gives up on the function and its callers. A request then costs 1.36 times the CPU of a static
+-- nginx, instead of 1.16 times. So the functions below write `local n = tonumber(x); return n` instead of `return tonumber(x)`.
 local bit = require "bit"
 local ffi = require "ffi"
 local clear_table = require "table.clear"
@@ -40,7 +40,8 @@ local SEMICOLON, BACKSLASH = string.byte(";\\", 1, 2)
 --- Check our declaration of headgate_value against nginx's constant for the value "1". layout.lua calls this at startup.
 function _M.fits()
     local value = ffi.C.ngx_http_variable_true_value
-    return value.bits == VALID + 1 and value.data ~= nil and ffi_string(value.data, 1) == "1" -- the flag VALID and the length 1
+    -- The constant has the flag VALID and the length 1, and its data is "1".
+    return value.bits == VALID + 1 and value.data ~= nil and ffi_string(value.data, 1) == "1"
 end
 
 --- Read a variable of any request, not only the current request. The caller must ensure that the request still exists,
@@ -95,7 +96,8 @@ function _M.open(deps)
         if value == nil or value ~= read_raw_value(name_struct) then
             return -1
         end
-        -- Read slot 0 to get the address of the array's start. That slot holds $headgate_rate_after, whose evaluation has no side effect.
+        -- Read the variable with the index 0, to get the address of the array's start. That is $headgate_rate_after, which is harmless to
+        -- read.
         local array_start = C.ngx_http_get_flushed_variable(get_request(), 0)
         if array_start == nil then
             return -1
@@ -251,8 +253,9 @@ function _M.open(deps)
             local n = tonumber(C.ngx_atoi(value.data, band(bits, LENGTH_MASK)))
             return n
         end
-        -- $content_length has no value, so there is either no body, or a body of unknown length. In the second case, the variable will get
-        -- a value later, so nginx flags it as not cacheable. We see that flag only because nginx.conf uses the variable.
+        -- $content_length has no value, so there is either no body, or a body of unknown length. The flag NOT_CACHEABLE tells the two
+        -- apart: nginx sets it in the second case, because the variable will get a value later. (The flag is visible only because
+        -- nginx.conf uses the variable.)
         local has_no_body = band(bits, NOT_CACHEABLE) == 0
         return has_no_body and 0 or -1
     end

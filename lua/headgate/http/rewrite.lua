@@ -3,9 +3,8 @@
 -- A rewrite is a list of parts, which are literals and numbers of regex groups: "/api/$1?v=2" is { "/api/", 1, "?v=2" }. The first "?"
 -- in a literal starts the query, but a "?" in a captured group is data. A group that did not match is "" or false.
 --
--- Long Lua strings are expensive to create. So a value of span.LONG (128) bytes or more is passed around as a span, which is a
--- pointer and a length. A span refers to a buffer that is reused, so it is only valid until the function that returned it is called
--- again. span.of(data, length) returns a span for a long value, and a string for a short one.
+-- Long Lua strings are expensive to create. So a value of span.LONG (128) bytes or more is passed around as a "span", which is a pointer
+-- and a length. A span points into a buffer that is reused, so it is valid only until the function that returned it is called again.
 local buffer = require "string.buffer"
 
 local encode = require("headgate.http.text").encode
@@ -18,7 +17,8 @@ local _M = {}
 
 --- For the regexes of Ingress paths: anchored, case-insensitive, JIT-compiled, cached.
 _M.REGEX_OPTIONS = "aijo"
---- The router stores the matching regex as captures[PATTERN], so that it can be run again. No named group can collide with this key.
+--- The key under which the router stores a route's regex in the table of its captures. A filter that changes the path needs the regex to
+-- compute the captures again. A named group cannot collide with this key, because a name has no parentheses.
 _M.PATTERN = "(regex)"
 
 local SLASH = byte("/")
@@ -92,7 +92,8 @@ function _M.path(parts, captures)
         append_group_to_path(template, i, captures)
     end
     local data, length = path_buffer:ref()
-    -- If the buffer now holds "//api", the rewrite had its own leading slash, so skip ours. data[1] is the second byte.
+    -- If the buffer holds "//api", the rewrite had its own leading slash, so skip ours. data[1] is the second byte. span.of returns a span
+    -- for a long value, and a string for a short one.
     if length > 1 and data[1] == SLASH then
         return span.of(data + 1, length - 1)
     end

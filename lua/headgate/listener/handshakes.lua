@@ -1,16 +1,8 @@
 --- Handles TLS handshakes on Gateway API listeners. It chooses the server certificates, requests client certificates,
 -- and hands the connections of stream listeners (such as TLS passthrough) to the separate stream process.
 --
--- A `port` describes one local address and port number that a Gateway or an Ingress class uses. These fields are used here:
---   class   the Ingress class for which the address is reserved; such a port has no listeners
---   shared  true if Ingresses are served there too
---   tls     true if its listeners expect TLS
---   stream  true if some of its listeners are stream listeners
---
--- A `listener` is a listener of a Gateway, as the daemon has sent it. These flags are used here:
---   stream    the stream process serves it
---   closed    it is invalid, and serves nothing, but still reserves its hostname
---   optional  it asks for a client certificate, but also accepts clients without a valid one
+-- A `port` describes one local address and port number that a Gateway or an Ingress class uses. A `listener` is one of a Gateway's
+-- listeners on that port. A "stream listener" is one that the stream process serves.
 local normalize_name = require("headgate.http.text").server_name
 
 local gsub = string.gsub
@@ -77,11 +69,6 @@ local function awaits_acme_certificate(listener, name)
 end
 
 --- Create the handlers for the two TLS phases: the ClientHello phase, and then the certificate phase.
---
--- Both phases take part in checking client certificates. A client that resumes a TLS session is not verified again. So a session that was
--- verified with the CAs of one listener must not be resumed on a listener with other CAs. To prevent that, the ClientHello handler "binds"
--- the session to the listener's CA bundle, whose ID is listener.authorities. The certificate handler then has the client verified with that
--- bundle.
 -- @tparam table deps
 --   ssl: ngx.ssl
 --   listeners: looks up ports and listeners (listeners.lua)
@@ -90,18 +77,17 @@ end
 --   reject: function(reason), fails the handshake
 --   parsed: function(id, stamp), returns a parsed certificate
 --   has_hello_handler: true if nginx.conf has a ClientHello handler
--- @treturn table the functions `certificate` and `hello`. Each takes the handler that Ingresses use in its TLS phase, and returns a
---   handler for both Gateways and Ingresses. The Ingresses' handler is called with the port if that is reserved for an Ingress
---   class, and with nil on the shared addresses.
+-- @treturn table the functions `certificate` and `hello`, one for each phase. Each wraps the handler for Ingresses, and returns a handler
+--   that also serves Gateways. It calls ingress_handler(port) on an Ingress class's own address, and ingress_handler(nil) on the others.
 function _M.new(deps)
     local ssl, listeners, connection = deps.ssl, deps.listeners, deps.connection
 
     --- Find the port and the listener of the current handshake.
     -- @tparam function read_server_name returns the SNI; each TLS phase has its own function for that
-    -- @treturn table|nil the port, or nil if the handshake is left to the ordinary Ingresses
-    -- @treturn table|false|nil the listener, if one matches the server name. This and the further results are nil on a class's port.
-    -- @treturn string the normalized server name
-    -- @treturn boolean whether the connection comes from `headgate explain`
+    -- @return[1] nil if the handshake is left to the ordinary Ingresses
+    -- @return[2] only the port, if its address is reserved for an Ingress class
+    -- @return[3] for a Gateway: the port, the listener (a false value if none matches), the normalized server name, and whether the
+    --   connection comes from `headgate explain`
     local function find_listener(read_server_name)
         if not listeners:in_use(deps.state:stamp()) then -- there are no such ports at all
             return nil
@@ -111,11 +97,11 @@ function _M.new(deps)
         local name = normalize_name(read_server_name())
         if not port then
             return nil
-        elseif port.class then
+        elseif port.class then -- the address is reserved for this Ingress class, and has no listeners
             return port
         end
-        local listener = port.tls and listeners:choose(port, name)
-        -- On a shared port, leave the handshake to the Ingresses if no listener has the name, or if the client sent no SNI (name is "").
+        local listener = port.tls and listeners:choose(port, name) -- port.tls is true if the port's listeners expect TLS
+        -- A shared port serves Ingresses too. Leave the handshake to them if no listener has the name, or if the client sent no SNI.
         if port.shared and (not listener or name == "") then
             return nil
         end
@@ -153,7 +139,7 @@ function _M.new(deps)
         return function()
             local port, listener, name, explaining = find_listener(ssl.server_name)
             local has_certificate = false
-            if listener and not listener.closed then
+            if listener and not listener.closed then -- a closed listener is invalid, and serves nothing, but still reserves its hostname
                 has_certificate = set_certificates(listener, name) or awaits_acme_certificate(listener, name)
             end
             -- `headgate explain` must be able to ask about any listener, so its handshake is never rejected.
@@ -161,14 +147,15 @@ function _M.new(deps)
                 return
             end
 
-            -- Check that the session is bound to the CA bundle that is needed, because a push can change the listener between the two
-            -- phases. For example, the session was bound to bundle A, but the listener now has bundle B or none. If the handshake went on,
-            -- the session could be resumed as if A had verified the client.
-            local ca_bundle_id = has_certificate and listener.authorities or nil -- the needed bundle; nil without client certificates
-            -- Only a ClientHello handler binds sessions. So there is nothing to compare if there is no such handler, and no bundle is
-            -- needed.
+            -- listener.authorities is the ID of the CA bundle that verifies client certificates, or nil if the listener asks for none.
+            local ca_bundle_id = has_certificate and listener.authorities or nil
+            -- The ClientHello handler has bound the TLS session to the listener's bundle, and connection.ca_bundle_id() returns that
+            -- bundle's ID, or nil. But a push between the two phases may have replaced bundle A by bundle B, or by none. The handshake must
+            -- then fail, or the session could later be resumed as if A had verified the client.
+            --
+            -- Without a ClientHello handler, no session is bound, so the comparison matters only if a bundle is needed.
             local must_check_binding = ca_bundle_id or deps.has_hello_handler
-            if must_check_binding and connection.ca_bundle_id() ~= ca_bundle_id then -- the call returns the bound bundle's ID, or nil
+            if must_check_binding and connection.ca_bundle_id() ~= ca_bundle_id then
                 return deps.reject("client-ca-unavailable")
             end
 
@@ -185,7 +172,7 @@ function _M.new(deps)
             if not requested then
                 return deps.reject("client-ca-unavailable")
             elseif listener.optional then
-                connection.allow_invalid_certificate() -- also accept clients without a valid certificate
+                connection.allow_invalid_certificate() -- the listener asks for a certificate, but also accepts clients without a valid one
             else
                 connection.require_valid_certificate()
             end
@@ -213,6 +200,8 @@ function _M.new(deps)
             -- Connections start without OpenSSL's read-ahead, because the stream process needs the bytes after the ClientHello to stay in
             -- the socket. This connection stays in nginx, so read-ahead is safe.
             connection.enable_read_ahead()
+            -- A client that resumes a TLS session is not verified again. So "bind" the session to the ID of the listener's CA bundle, which
+            -- keeps it from being resumed on a listener with other CAs. The certificate handler then verifies the client with that bundle.
             if listener and listener.authorities then
                 connection.bind_to_ca_bundle(listener.authorities)
             end

@@ -8,13 +8,13 @@ local _M = {}
 -- After each certificate, a worker sleeps this many times as long as the work took. That leaves 80% of its time for requests.
 local SLEEP_FACTOR = 4
 local MIN_SLEEP_SECONDS, MAX_SLEEP_SECONDS = 0.001, 0.25
--- The master delays a reload by at most this long. The workers parse the rest.
+-- During a reload, nginx's master process parses certificates for at most this long. The workers parse the rest.
 local MASTER_SECONDS = 1
 
---- Create the preloader, which has the functions in_master and tick.
+--- Create the preloader. nginx's master process calls its function in_master(), and each worker calls tick().
 -- @tparam table deps
---   meta: the shared dict with the list of certificates to preload
---   parsed: function(id, stamp), parses and caches a certificate; stamp identifies the configuration version
+--   meta: the shared dict with the "preload list", which has the IDs of the certificates and a version number
+--   parsed: function(id, config_version), parses and caches a certificate, and returns it
 --   cache: the LRU cache of parsed certificates
 --   warm_key: function(key), uses a private key once so that OpenSSL initializes it
 --   now: returns monotonic seconds, bypassing nginx's cached time
@@ -26,14 +26,13 @@ function _M.new(deps)
     local loaded_ids = {}
     local running = false
 
-    --- Parse a certificate, unless that would evict one that clients use. `version` is the version number of the preload list.
-    local function parse(id, version)
-        -- deps.parsed caches a certificate together with a stamp, and looks for a newer certificate only when it gets a different stamp. A
-        -- configuration update changes the preload list before it changes the stamp, so the current stamp could still yield the old
-        -- certificate. Pass a made-up stamp to force a fresh lookup. Real stamps are never negative, so the negated version differs from
-        -- all.
-        local unused_stamp = -version
-        return deps.cache:has_room_for(id) and deps.parsed(id, unused_stamp)
+    --- Parse a certificate, unless that would evict one that clients use.
+    local function parse(id, list_version)
+        -- deps.parsed looks for a newer certificate only if config_version differs from that of its last call. But a push changes the
+        -- preload list before it changes the configuration version, so passing the real version could return the old certificate. Pass a
+        -- negative number instead, which differs from every real version.
+        local fake_config_version = -list_version
+        return deps.cache:has_room_for(id) and deps.parsed(id, fake_config_version)
     end
 
     --- Set loaded_ids to the current preload list, and free deleted certificates. On a standby host, no traffic would ever evict them.
@@ -59,7 +58,7 @@ function _M.new(deps)
             end
             local started = deps.now()
             local certificate = parse(id, loaded_version)
-            if certificate and not certificate.warm then
+            if certificate and not certificate.warm then -- this worker has not warmed up the key yet
                 certificate.warm = true
                 deps.warm_key(certificate.key)
                 local sleep_seconds = SLEEP_FACTOR * (deps.now() - started)
@@ -82,7 +81,7 @@ function _M.new(deps)
             if deps.now() >= deadline then
                 return
             end
-            loaded_ids[id] = true
+            loaded_ids[id] = true -- the workers inherit this set, so they can free the certificate if it is deleted
             parse(id, preload_list.version(deps.meta))
         end
     end

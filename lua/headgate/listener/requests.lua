@@ -1,15 +1,7 @@
 --- Wraps a router so that the host lookup depends on the address and port that the client connected to.
 -- They select a Gateway API listener, an Ingress class with its own addresses, or the ordinary Ingresses.
 --
--- A "port" here describes one local address and port number, with the Gateway listeners on it. These fields of ports and listeners are used
--- (see listeners.lua):
---   port.class            the Ingress class for which the address is reserved
---   port.shared           true if Ingresses are served on the port too
---   port.tls              true if the port's listeners expect TLS
---   listener.authorities  the ID of the CAs that verify client certificates, or nil
---   listener.optional     true if clients without a valid certificate are accepted too
---   listener.stream       true if the listener serves TLSRoutes instead of HTTP
---   listener.closed       true if the listener is invalid and serves nothing
+-- A "port" here describes one local address and port number, with the Gateway listeners on it (listeners.lua).
 
 -- The lookup returns this special port where nothing may be served, such as on a Gateway's address with a port number that has no listener.
 local PORT_WITHOUT_LISTENER = require("headgate.listener.listeners").PORT_WITHOUT_LISTENER
@@ -65,6 +57,8 @@ function _M.router(deps)
     -- Report whether the client's certificate is acceptable for a listener. The listener's CAs may have changed since the handshake of a
     -- long-lived connection. The certificate is then verified again, with the new CAs.
     local function client_certificate_ok(listener)
+        -- listener.authorities is the ID of the CAs that verify client certificates. An `optional` listener also accepts clients without
+        -- one.
         local is_required = listener and listener.authorities and not listener.optional
         if not is_required or deps.skip_client_certificates then
             return true
@@ -76,22 +70,23 @@ function _M.router(deps)
         return has_same_cas_as_handshake or connection.verify_again(listener.authorities, listeners:authorities_of(listener))
     end
 
-    --- Check that the TLS handshake was made for the listener that the request asks for. The SNI selects one listener (sni_listener), and
-    -- `name`, the hostname in the Host header, selects another or the same (host_listener). Without this check, a client could connect with
+    --- Check that the TLS handshake was made for the listener that the request asks for. Without this check, a client could connect with
     -- the SNI of a public listener, and then send the Host of a listener that requires a client certificate.
+    -- @tparam table|nil host_listener the listener that `name` selects
+    -- @tparam string name the hostname in the Host header
     -- @return nothing if the check passes; otherwise the status with which to reject the request, and perhaps a reason
     local function check_handshake(port, host_listener, name)
         local sni = get("ssl_server_name")
-        if not sni and get("https") ~= "on" then -- plain HTTP; a request with an SNI has certainly used TLS
+        if not sni and get("https") ~= "on" then -- plain HTTP; testing `sni` first saves a lookup, because an SNI implies TLS
             return CLOSE_WITHOUT_RESPONSE, "the listeners of this port expect TLS"
         end
-        local sni_listener = host_listener
+        local sni_listener = host_listener -- the listener that the SNI selects, which is the same if the two names are equal
         if sni ~= name then
             sni_listener = listeners:choose(port, normalize_name(sni))
         end
         if not client_certificate_ok(sni_listener) then -- the handshake has followed the settings of sni_listener
             return CLOSE_WITHOUT_RESPONSE
-        elseif host_listener and host_listener.stream then
+        elseif host_listener and host_listener.stream then -- the listener serves TLSRoutes, not HTTP
             return MISDIRECTED, "listener " .. host_listener.id .. " gives connections to TLSRoutes"
         elseif host_listener and host_listener ~= sni_listener then
             return MISDIRECTED, "the server name of TLS does not lead to listener " .. host_listener.id
@@ -110,11 +105,11 @@ function _M.router(deps)
         local port = listeners:in_use(config_version) and listeners:port_at(destination(), find_port)
         if not port then -- only ordinary Ingresses are served here
             return router:host(name, config_version)
-        elseif port.class then
+        elseif port.class then -- the address is reserved for this Ingress class
             return router:in_class(port.class):host(name, config_version)
         end
         local listener = listeners:choose(port, name)
-        if port.shared and not listener then -- the hostname is left to the Ingresses
+        if port.shared and not listener then -- the port serves Ingresses too, and no listener has the hostname
             return router:host(name, config_version)
         end
 
@@ -122,7 +117,7 @@ function _M.router(deps)
         if port == PORT_WITHOUT_LISTENER then
             return nil, nil, CLOSE_WITHOUT_RESPONSE, "no Gateway has a listener on this address and port"
         end
-        if port.tls then
+        if port.tls then -- the port's listeners expect TLS
             local status, reason = check_handshake(port, listener, name)
             if status then
                 return nil, nil, status, reason
@@ -130,7 +125,7 @@ function _M.router(deps)
         end
         if not listener then
             return nil, nil, nil, "no listener on this address and port has the host name"
-        elseif listener.closed then
+        elseif listener.closed then -- the listener is invalid, and serves nothing
             return nil, nil, CLOSE_WITHOUT_RESPONSE, "listener " .. listener.id .. " is not programmed"
         end
         local host, load_failed = router:host_on(listener.id, name, config_version)

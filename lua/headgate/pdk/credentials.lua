@@ -45,8 +45,8 @@ end
 --- Declare a header that carries the credential of a check.
 -- @tparam table check
 --   id: the name of its policy or filter
---   owner: the level at which the check is attached, as a number from the outermost to the innermost level: 1 for headgate.yaml,
---     2 for the Gateway, 3 for the ListenerSet and 4 for the route
+--   owner: the level at which the check is attached: 1 for headgate.yaml (the outermost level), 2 for the Gateway, 3 for the
+--     ListenerSet, and 4 for the route (the innermost level)
 --   recognizes: an optional function(r) for a header that may also be meant for the backend, such as Authorization.
 --     The header is then withheld only if the function returns true.
 --   forwarded: true if the check later passes the header to the backend (see declare_handover)
@@ -120,12 +120,15 @@ end
 -- @tparam string|nil id of the running check, as for declare_credential(); nil for a plugin, which has no credential of its own
 function _M.may_disclose(r, name, id)
     local declaring_checks = (r.route.credential_headers or NONE)[name]
-    local running_step = r.step -- the group of checks that is running, whose level is in `owner`; nil before the checks begin
+    -- r.step is the group of checks that is running, and its `owner` is their level. It is nil before the checks begin.
+    local running_step = r.step
     if not declaring_checks or not running_step then
         return false
     end
+    -- Never disclose a header that is also an identity header. For example, one policy reads an API key from X-User, and another sends the
+    -- verified user in X-User. An authentication server could mistake the client's value for a verified one.
     if _M.identity_setter(r.route, name) == "policy" then
-        return false -- the header is also an identity header, so the server could mistake the client's value for a verified one
+        return false
     end
     for _, check in ipairs(declaring_checks) do
         -- Refuse if the header is the credential of another check at the same level or at an outer level, which has a lower number.
@@ -136,8 +139,9 @@ function _M.may_disclose(r, name, id)
     return true
 end
 
---- Call callback(conf, r) with the withheld headers back in the request, as far as may_disclose() allows that for the check `id`. The
--- callback typically sends the request's headers to an authentication server. It may yield, but must not end the request.
+--- Put the withheld headers back into the request, call callback(conf, r), and remove them again. Only the headers that may_disclose()
+-- allows for the check `id` are put back. The callback typically sends the request's headers to an authentication server. It may yield, but
+-- must not end the request.
 -- @return the callback's result, which must not be nil or false
 function _M.with_disclosed(r, id, callback, conf)
     if not r.withheld then
@@ -162,8 +166,8 @@ function _M.with_disclosed(r, id, callback, conf)
 end
 
 --- Read the Cookie header, including the gateway's login cookies, which are credentials too.
--- The function does not read $http_cookie, because nginx may cache that variable on its first read. Filters would then still find the login
--- cookies in the variable after remove_sessions() has removed them from the header.
+-- $http_cookie is not used here, because nginx may cache a variable on its first read. Filters would then still find the login cookies in
+-- that variable after remove_sessions() has removed them from the header.
 -- @tparam function find_header find_header(name, span.of) returns the header's first value as a span, and the number of values
 -- @return a string, a span (a string-like view of nginx's memory, which avoids a copy), or nil
 function _M.cookie_header(find_header)

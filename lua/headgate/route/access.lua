@@ -10,8 +10,7 @@
 local chain = require "headgate.route.chain"
 local exceptions = require "headgate.pdk.exceptions"
 
---- The numbers of the owners, which must match filter.Owner in Go. CONFIGURATION is headgate.yaml. This file needs no names for the Gateway
--- (2) and the ListenerSet (3).
+--- The numbers of the first owner (headgate.yaml) and the last owner. They must match filter.Owner in Go.
 local _M = { CONFIGURATION = 1, ROUTE = 4 }
 
 -- PASSED ends every list of steps. An ordinary step has these fields:
@@ -76,14 +75,14 @@ function _M.build(filters, allow_list_owner)
     local first = PASSED
     -- Build the list from its end, by putting each step in front. Steps without hooks are left out.
     for owner = _M.ROUTE, _M.CONFIGURATION, -1 do
-        -- The positions rise in running order: 2 and 3 for the first owner, 4 and 5 for the second, and so on.
+        -- The positions rise in running order: 2 and 3 for owner 1, then 4 and 5 for owner 2, and so on.
         local limits = { owner = owner, position = 2 * owner }
         add_hooks(limits, filters, "prepare") -- these hooks change request headers before the owner's checks see them
         add_hooks(limits, filters, "limit")
 
         local checks = { owner = owner, position = 2 * owner + 1 }
         if owner == allow_list_owner then
-            checks.run = chain(nil, check_ip_allow_list)
+            checks.run = chain(nil, check_ip_allow_list) -- nil: the step has no earlier hook
         end
         add_hooks(checks, filters, "access")
 
@@ -97,9 +96,8 @@ function _M.build(filters, allow_list_owner)
     return first
 end
 
---- Decide whether the `except` list of a policy exempts the request, and if so, record the matching exception in r.exemptions. The policy's
--- checks look there. This function runs once, before the first check, so that all of them agree even if a filter changes the request later.
--- r.explaining is true for a dry run by `headgate explain`.
+--- Decide whether the `except` list of a policy exempts the request. If so, record the matching exception in r.exemptions, where the
+-- policy's checks look. This runs once, before the first check, so that all checks agree even if a filter changes the request later.
 -- @tparam table entry has the policy's name in `policy`, and its list in `except`
 function _M.decide_exemption(entry, r)
     -- lost_by_rewrite is true if an exception matches the requested path, but does not apply because of a rewrite. For example,
@@ -116,7 +114,7 @@ function _M.decide_exemption(entry, r)
             -- The exemption is only for this hostname, so X-Forwarded-Host must not name another host of this gateway.
             r:pin_host()
         end
-        if r.explaining then
+        if r.explaining then -- a dry run by `headgate explain`
             r:note("the except of EdgePolicy " .. entry.policy .. " lifts its checks")
         end
     elseif lost_by_rewrite and r.explaining then

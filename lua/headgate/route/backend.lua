@@ -16,9 +16,9 @@ local with_body_limit = require("headgate.upstream.balancer").with_body_limit
 
 local _M = {}
 
---- Report whether the connection to the endpoint must be closed after this request. If the upstream has a concurrency limit per endpoint,
--- the workers divide the idle connections among them. For example, with a limit of 100 and 32 workers, each worker's share is 3. A
--- connection beyond that share is not kept alive. `runtime` is the upstream's live state, with its limits and counters.
+--- Report whether the connection to the endpoint must be closed after this request. If each endpoint has a concurrency limit, the workers
+-- share its keepalive connections. For example, with a limit of 100 and 32 workers, each worker may keep 3 connections alive, and must
+-- close any others. `runtime` is the upstream's live state, with its limits and counters.
 local function is_single_use(runtime)
     return runtime.has_peer_limit and runtime:exceeds_keepalive_share()
 end
@@ -134,11 +134,12 @@ function _M.new(context, deps)
     -- `captures` holds the groups that the route's regular expression has matched in `path`.
     function self.forward(host, route, captures, path, scheme, stamp, r)
         local body_bytes = body_length() -- -1 if unknown
-        -- Jumping to a profile's location costs an internal redirect. If a route needs its profile only for large bodies, it normally stays
-        -- in "location /", and route.inline is the largest body that it may serve from there.
+        -- Jumping to a profile's location costs an internal redirect. So a route that needs its profile only for large bodies has
+        -- route.profile set to nil, and stays in "location /". route.inline is then a size: the largest body, in bytes, that it can serve
+        -- there.
         if body_bytes ~= 0 and route.inline then
             if body_bytes < 0 or body_bytes > route.inline then
-                route = for_large_body(route) -- the same route, but served from its named location
+                route = for_large_body(route) -- a copy of the route that has its profile again
             end
         end
         if route.maxBody and body_bytes > route.maxBody then
@@ -185,16 +186,16 @@ function _M.new(context, deps)
         if is_looping then
             return send_error(508, "loop-detected", nil, r)
         end
-        -- If nginx normally buffers this route's bodies, it can still stream one of them, by using a copy of the location. streaming_suffix
-        -- selects that copy, for example "_streamed", and is nil for the normal location. For a request with filters, guarded.lua has
-        -- already made this choice.
+        -- nginx normally buffers a body on disk. To stream it instead, the request goes to a copy of the route's location, whose name ends
+        -- in streaming_suffix, such as "_streamed". The suffix is nil for the normal location. For a request with filters, guarded.lua has
+        -- already chosen it.
         local streaming_suffix = r and r.location_copy
         if body_bytes ~= 0 then
             if uploads and not r then
                 streaming_suffix = uploads.choose_copy(host, route, body_bytes)
             end
-            -- A body is streamed in such a copy, and in the profiles that always stream. It then counts towards the limit on concurrent
-            -- uploads. A buffered body needs disk space instead.
+            -- Some profiles always stream (config.streaming). A streamed body counts towards the limit on concurrent uploads, and a
+            -- buffered body needs disk space.
             local streamed = streaming_suffix or config.streaming[route.profile or ""]
             if streamed then
                 local admitted = not uploads or uploads.admit_streamed(route, body_bytes)
@@ -230,9 +231,8 @@ function _M.new(context, deps)
         -- The headers are "plain" if none of them needs special handling. For example, an Upgrade header makes this false.
         local has_plain_headers = r and r.has_plain_headers
         if not r then
-            -- Remove forwarding headers that the client may have forged. nginx.conf already clears the well-known ones, except in some
-            -- profiles, and except if trusted proxies are configured. In that last case, `scheme` is "forwarded" instead of "http" or
-            -- "https".
+            -- Remove forwarding headers that the client may have forged. remove_forged can skip the well-known ones if nginx.conf clears
+            -- them. nginx.conf does not do that in some profiles, nor if trusted proxies are configured, which makes `scheme` "forwarded".
             local may_be_behind_proxy = scheme == "forwarded"
             local cleared_by_nginx = not may_be_behind_proxy and not profiles_keeping_client_headers[route.profile or ""]
             has_plain_headers = remove_forged(cleared_by_nginx)
@@ -252,8 +252,8 @@ function _M.new(context, deps)
         -- Gateway API has no setting for the idle timeout of WebSockets and streams, so its routes get longer timeouts automatically.
         local is_gateway_api_route = host.listener -- only the hosts of a Gateway have a listener
         if is_gateway_api_route then
-            -- If the user has set a timeout (fixedTimeout), only event streams get the longer timeout. Otherwise, all responses without a
-            -- Content-Length get it.
+            -- Say which responses get the longer timeout: "unsized" means all responses without a Content-Length. If the user has set a
+            -- timeout (fixedTimeout), only event streams get it.
             handover.allow_long_stream(route.fixedTimeout and "events" or "unsized")
             local is_upgrade = not has_plain_headers and (get("headgate_upgrade") or "") ~= ""
             if is_upgrade then -- The prefix tells the balancer to use the timeouts for tunnels.

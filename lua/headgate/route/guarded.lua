@@ -14,8 +14,7 @@ local span = require "headgate.ffi.span"
 local _M = {}
 
 local AMBIGUOUS_URL_BODY = "400 Bad Request: the URL can be read as one that has other access rules\n"
--- The first argument of remove_forged_headers. With true, that function skips the headers that nginx.conf clears anyway. This module always
--- has it remove all forged headers.
+-- The first argument of remove_forged_headers. This module wants all forged headers removed, even those that nginx.conf would clear.
 local SKIP_NONE = false
 
 --- Create the handler of the slow path.
@@ -25,7 +24,7 @@ local SKIP_NONE = false
 --   backend      forwards a request; see backend.lua
 --   ambiguity    detects URLs that could bypass access control; see protection/ambiguity.lua
 --   clients      the IP allow-lists that the daemon has pushed
---   plain_steps  the name of the nginx location that runs filters with the same settings as "location /", or nil if there is none
+--   plain_steps  the name of the nginx location for routes that have filters, but otherwise the same settings as "location /"; or nil
 -- @treturn function function(host, route, captures, path, scheme, stamp, maybe_ambiguous). stamp identifies the version of the
 --   configuration. maybe_ambiguous is true if a backend might interpret the URL as a path with other access checks.
 function _M.new(context, deps)
@@ -61,7 +60,7 @@ function _M.new(context, deps)
         return true
     end
 
-    -- The routing functions that filters need. filters.lua and the filters' API (pdk) call them through r.phase.
+    -- The functions of the router that filters may call. Each request object refers to this table as r.phase.
     local phase = {
         ngx = ngx, get = get, set = context.variables.set, clients = deps.clients,
         answer = send_error, lack_backend = responses.reject_unavailable, reject_if_ambiguous = reject_if_ambiguous,
@@ -72,7 +71,8 @@ function _M.new(context, deps)
 
     local function new_request(host, route, captures, path, scheme, stamp)
         return {
-            host = host, route = route, captures = captures, path = path, listener = scheme,
+            host = host, route = route, captures = captures, path = path,
+            listener = scheme, -- "http", "https", or "forwarded" if trusted proxies are configured
             stamp = stamp, phase = phase, explaining = explain and true,
             -- These two are set later. Reserving them now also makes the table large enough for the fields that filters add.
             has_plain_headers = false, -- true if no request header needs special handling
@@ -102,9 +102,9 @@ function _M.new(context, deps)
             matched_identity.remember(r)
         end
         -- Remove forged forwarding headers, such as X-Real-IP. The ambiguity check and snippets need to know what the client has sent, so
-        -- for them the removed values are saved in r. The result says whether all remaining headers are plain, which means that none needs
-        -- special handling, as Upgrade does.
+        -- for them the removed values are saved in r.
         local save_values_in = (maybe_ambiguous or has_snippets) and r
+        -- The result is false if a remaining header needs special handling, such as Upgrade.
         r.has_plain_headers = remove_forged_headers(SKIP_NONE, save_values_in)
         filters.enter(r) -- removes the headers that no filter may read
         -- Some route of this host has a login, and no backend may see its session cookie. If this route has the login itself, filters.enter
@@ -116,8 +116,9 @@ function _M.new(context, deps)
         if maybe_ambiguous then
             ambiguity.examine(r) -- records the other interpretations of the URL, before a filter changes it
         end
-        -- Choose the nginx location. nginx.conf can have several variations of a profile's location, which are called copies. One such copy
-        -- streams large uploads instead of buffering them. choose_copy returns that copy's name suffix if the body needs it, or else nil.
+        -- Choose the nginx location. A profile's location can have variations, which are called copies. For example, the copy with the
+        -- suffix "_streamed" streams large uploads instead of buffering them. choose_copy returns the suffix, or nil for the normal
+        -- location.
         local profile = route.profile
         local length = body_length()
         if length ~= 0 and uploads then
@@ -129,7 +130,7 @@ function _M.new(context, deps)
         if limiting_location then
             return ngx.exec(limiting_location)
         end
-        -- Shortcut: if the route's location has the same settings as the current one, "location /", and the request has no body, run the
+        -- Shortcut: the request is in "location /". If the route's location has the same settings, and the request has no body, run the
         -- filters right here and save the internal redirect. run_early returns false if a filter needs the route's location after all.
         if profile == deps.plain_steps and length == 0 then
             local finished = filters.run_early(r)
@@ -151,7 +152,8 @@ function _M.new(context, deps)
 
     --- Respond if the route is closed, does not allow this client IP, or is a redirect. Returns true if a response was sent.
     local function respond_without_backend(route, captures, path, stamp)
-        local is_closed = route.unavailable == true -- an open route with an allow-list has the string "guarded" in this field
+        -- Compare with true, because a working route with an allow-list has the string "guarded" in this field.
+        local is_closed = route.unavailable == true
         if is_closed then
             -- The host's fallback route gets the requests that match no path. It has no backend, so for this route, "closed" means 404.
             local is_fallback_route = route.rest
@@ -192,8 +194,8 @@ function _M.new(context, deps)
     end
 
     return function(host, route, captures, path, scheme, stamp, maybe_ambiguous)
-        -- A route such as "/" can match a path that another rule is meant to protect, such as /admin with a login. route.closings lists the
-        -- prefixes of such paths, and router:closing() reports whether the request falls under one of them.
+        -- Suppose that the rule for /admin has a login, but cannot be served. Its requests then match the public route "/", which must
+        -- reject them. route.closings lists such "deny prefixes", and router:closing() tests the request against them.
         local has_deny_prefixes = route.closings
         if has_deny_prefixes and router:closing(route, path) then
             return send_error(503, "route-closed")

@@ -17,7 +17,7 @@ local NONE = {}
 -- maps a filter's name to true if skipping is always safe, to a function that decides, or to nil if it is never safe.
 local SKIPPABLE = {}
 for _, filter in ipairs(filter_list) do
-    SKIPPABLE[filter.name] = filter.skippable or filter.handler.skippable
+    SKIPPABLE[filter.name] = filter.skippable or filter.handler.skippable -- set in the list of filters, or by the filter's own module
 end
 
 --- Return why a subrequest for `path` may not go directly to the backend of `route`, or nil if it may. `r` is the client's request.
@@ -27,8 +27,7 @@ local function why_unusable(route, r, path)
     -- If the route's Service does not exist, its error_pages filter sends requests to the default backend instead. That backend may
     -- respond with 200, which must not count as successful authentication.
     local service_is_missing = (filters.error_pages or NONE).missing
-    -- route.unavailable is true for a closed route, which rejects all requests. It can also be "guarded", for an open route that has checks
-    -- or filters.
+    -- Compare with true, because a working route with checks or filters has the string "guarded" in this field.
     local rejects_all_requests = route.unavailable == true
     local has_backend = route.backend or route.backends
     if rejects_all_requests or service_is_missing or not has_backend then
@@ -38,8 +37,8 @@ local function why_unusable(route, r, path)
         local skip_rule = SKIPPABLE[filter_name]
         local may_skip = skip_rule == true
         if skip_rule and not may_skip then -- skip_rule is a function
-            -- The function gets the filter's settings on both routes. For example, a client certificate check on /oauth2/auth may be
-            -- skipped if the client has passed an identical check on /app.
+            -- The function gets the filter's settings on the second route and on the first. For example, a client certificate check on
+            -- /oauth2/auth may be skipped if the client has passed an identical check on /app.
             may_skip = skip_rule(conf, r.route.steps[filter_name], path, r)
         end
         if not may_skip then
@@ -64,11 +63,11 @@ end
 -- @tparam string hostname the hostname in the URL
 -- @tparam table subrequest
 -- @tparam table r the client's request
--- @tparam string|nil class the Ingress class in which to look for the route. A class can have its own IP address with its own routes,
---   so the address of `hostname` decides which routes apply. The value is one of:
---     a class name  the hostname resolves to the address of that class
---     ""            the hostname resolves to the shared address, which serves all classes without an address of their own
---     nil           use the same class as the client's request
+-- @tparam string|nil class the Ingress class whose routes are searched. A class can have an IP address of its own, and the same
+--   hostname can have different routes on each address. So the value depends on the address to which `hostname` resolves:
+--     "internal"  the address of the class with that name
+--     ""          the shared address, which serves all classes without an address of their own
+--     nil         use the same class as the client's request
 -- @treturn[1] string the ID of the upstream
 -- @treturn[2] nil
 -- @treturn[2] string error
@@ -87,9 +86,9 @@ function _M.find(deps, hostname, subrequest, r, class)
     -- r.stamp identifies the version of the routing state that the client's request uses.
     local host = deps.router:in_class(class):host(hostname, r.stamp)
     local route, captures
-    -- An unknown hostname leads to the catch-all host, whose name is "". Its backend may respond with 200 to everything, so a typing error
-    -- in the URL would admit every client. So accept the catch-all host only if the client has asked for the same hostname, as it has with
-    -- the URL https://$host/oauth2/auth.
+    -- An unknown hostname leads to the catch-all host, whose name is "". Its backend may respond with 200 to everything, so a typo in the
+    -- authentication URL would admit every client. Therefore accept the catch-all host only if the hostname is that of the client's
+    -- request, as in the URL https://$host/oauth2/auth.
     if host and (host.name ~= "" or hostname == r.get("host")) then
         route, captures = deps.router:match(host, path)
     end

@@ -12,9 +12,9 @@ local entry = require "headgate.route.entry"
 
 local _M = {}
 
--- A hook is a point in a request's life at which filters can act. For each hook below, this file chains the functions of the route's
--- filters in one fixed order (filter/order.lua). The hooks "prepare", "limit" and "access" are not listed. They run the access checks,
--- which access.lua orders by owner instead.
+-- A hook is a point in a request's life at which filters can act. For each hook in this list, the plan calls the route's filters in one
+-- fixed order (filter/order.lua). There are three more hooks, for the access checks: "prepare", "limit" and "access". Those run owner by
+-- owner, so access.lua chains them.
 local HOOKS = {
     "arrived", -- before any filter has changed the request
     "first", -- before the redirect to HTTPS and the body limit
@@ -28,7 +28,8 @@ local HOOKS = {
     "log", -- at the end of the request
     "refuses", -- for an ambiguous URL such as /public/..;/admin, reports whether the filter would reject /admin
 }
--- The filters that implement Ingress annotations. The configuration file can set defaults for them, which also apply to Gateway API routes.
+-- The filters that implement Ingress annotations: authentication, snippets ("rules") and rate limits. The configuration file can set
+-- defaults for them, which also apply to Gateway API routes.
 local ANNOTATION_FILTERS = { auth = true, rules = true, limits = true }
 
 --- Return the owner of the settings that Ingress annotations can configure. On an Ingress, annotations can override defaults such as
@@ -90,9 +91,9 @@ local function instances_of(modules, route)
     return instances
 end
 
---- Make plan.decide_exemptions evaluate the `except` lists of the given checks. A policy's `except` list exempts requests such as GET
--- /health from all checks of the policy. A policy with the blocks `authenticate` and `allow` has two checks, and each carries a copy of
--- that list. The list is evaluated only once, for the check that is seen first.
+--- Add the `except` lists of the given checks to plan.decide_exemptions. Such a list exempts requests, such as those for /health, from all
+-- checks of one policy. Every check of the policy carries a copy of the list: a policy with the blocks `authenticate` and `allow` has two.
+-- Only the first copy is added, so that the list is evaluated once.
 local function add_exceptions(plan, checks)
     for _, check in ipairs(checks) do
         if check.except and not plan.exceptions_by_policy then
@@ -129,8 +130,8 @@ end
 --   first_step         the first step of the access checks; see access.lua
 --   decide_exemptions  evaluates the `except` lists of the route's policies
 --   exceptions_by_policy  maps a policy's name to a check that carries its `except` list; exit.lua reads it
---   early              true if all filters can run at once in the routing phase. That fast path skips the hooks for the response and
---                      for the end of the request.
+--   early              true if no filter adds a header or needs a hook after "send". The router may then run the filters itself, which
+--                      saves an internal redirect to another nginx location.
 function _M.build(modules, route, allows_nonstandard_headers)
     local plan = { early = true }
     local instances = instances_of(modules, route)
@@ -145,7 +146,8 @@ function _M.build(modules, route, allows_nonstandard_headers)
         if hooks.build then
             instance.conf = hooks.build(instance.conf, route, instance.owner) or instance.conf
         end
-        -- With "satisfy: any", either the allow-list or authentication is enough, so the filter checks the list itself.
+        -- With "satisfy: any", a request needs either an allowed IP or a login. The authentication filter then checks the allow-list
+        -- itself, and access.build must not add its own check.
         if instance.conf.checks_allow_list then
             allow_list_owner = nil
         end

@@ -19,7 +19,8 @@ local MAX_GROUP_PATTERNS = 64
 local MAX_GROUP_BYTES = 4000
 
 -- A host's regexes are a list in the order of their priority. The "rank" of a regex is its place in that list, so the lowest rank wins.
--- Each regex is an array: { pattern, position of its route or rule, length of the pattern's literal prefix, 1 if the regex may be joined }.
+-- Each regex is an array of four values: its pattern, the position of its route (not used here), the length of the pattern's literal
+-- prefix, and 1 if it may be joined with others. These are the indexes into that array:
 local PATTERN, LITERAL_LENGTH, JOINABLE = 1, 3, 4
 
 --- Return the literal prefix of a regex, unescaped and in lower case. For example, "/API/v1\.0/.*" gives "/api/v1.0/". The index ignores
@@ -32,8 +33,8 @@ local function literal_prefix(regex)
     return sub(lower(prefix), 1, MAX_PREFIX_BYTES)
 end
 
---- Join consecutive patterns of a bucket into groups. A "bucket" lists the ranks of the regexes that share one literal prefix, for
--- example { 1, 2, 5 }. A "cursor" is an index into such a list.
+--- Join consecutive patterns of a bucket into groups.
+-- @tparam table bucket the ranks of the regexes that share one literal prefix, such as { 1, 2, 5 }. A "cursor" is an index into a bucket.
 -- @treturn table each group under the cursor of its first regex. For example, if bucket[2] to bucket[7] form a group, the result is
 --   { [2] = { pattern = "(?:a)|(?:b)|...", next_cursor = 8 } }.
 local function join_patterns(regexes, bucket)
@@ -121,12 +122,12 @@ end
 --- Return true if no pattern of a group matches, so that the group can be skipped. If the joined pattern fails to compile or to run, return
 -- false, so that the patterns are tried one by one.
 local function rules_out(group, path, re_find, options)
-    if not group.pattern then -- removed below, during an earlier request
+    if not group.pattern then -- an earlier request has found that the joined pattern does not compile
         return false
     end
     local from, _, err = re_find(path, group.pattern, options)
     if err and find(err, "compile", 1, true) then
-        group.pattern = nil -- the joined pattern does not compile, so do not try it for later requests
+        group.pattern = nil -- do not try it again
     end
     return not from and not err
 end
@@ -138,11 +139,11 @@ end
 -- @treturn number|nil
 function _M.next(bucket_count, path, re_find, options)
     while true do
-        local lowest_rank, best_bucket
+        local lowest_rank, bucket_index
         for i = 1, bucket_count do
             local rank = buckets[i][cursors[i]]
             if rank and (not lowest_rank or rank < lowest_rank) then
-                lowest_rank, best_bucket = rank, i
+                lowest_rank, bucket_index = rank, i
             end
         end
         if not lowest_rank then
@@ -150,12 +151,12 @@ function _M.next(bucket_count, path, re_find, options)
         end
         -- If a group starts at this regex and its joined pattern does not match, skip the whole group. If the joined pattern does match,
         -- this call and the following calls return the group's regexes one by one.
-        local group = buckets[best_bucket].group_by_cursor[cursors[best_bucket]]
+        local group = buckets[bucket_index].group_by_cursor[cursors[bucket_index]]
         if not group or not rules_out(group, path, re_find, options) then
-            cursors[best_bucket] = cursors[best_bucket] + 1
+            cursors[bucket_index] = cursors[bucket_index] + 1
             return lowest_rank
         end
-        cursors[best_bucket] = group.next_cursor -- skip the group, and search again
+        cursors[bucket_index] = group.next_cursor -- skip the group, and search again
     end
 end
 

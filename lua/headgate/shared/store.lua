@@ -4,8 +4,9 @@
 -- A store is used like a shared dict. The difference is what happens when memory runs out. A shared dict evicts anybody's entries. A store
 -- has a limit on the number of its own entries, so a flood of requests to one tenant cannot displace the entries of another.
 --
--- The values of all stores are in one shared dict. A second shared dict, the index, has a list for each store, with one reference for each
--- of its entries. The store's "account" (store_index.lua) manages that list, and computes the store's limit.
+-- The values of all stores are in one shared dict, `entries`. A second shared dict, the `index`, counts them: it has a list for each store,
+-- with one reference for each of its entries. nginx does not report when an entry expires. So a "sweep" regularly checks some references,
+-- and drops those whose entries are gone.
 --
 -- Values are numbers, booleans or strings of up to 20 bytes; only the kind "texts" has room for longer ones. A key must be unique across
 -- namespaces, for example by containing the name of its policy.
@@ -23,7 +24,7 @@ local _M = {}
 --   "evict": it replaces another entry of that store.
 --   "refuse": it is not stored, and the filter rejects the request.
 --   "reset": it is not stored, and all other entries of that store are dropped too. reset_at() tells the filter when that happened.
--- has_legacy_entries: release 0.3 kept these entries in the dict headgate_limits, from which they are migrated on first use.
+-- has_legacy_entries: release 0.3 kept these entries in another shared dict. After an upgrade, each is moved here on its first use.
 -- counts_requests: the values count requests in progress, so they become obsolete when a worker dies.
 _M.KINDS = {
     { name = "rates", capacity = 320000, when_full = "evict", has_legacy_entries = true },
@@ -50,17 +51,12 @@ local MAX_SWEEP_ROUNDS = 10
 -- The maximum number of expired entries that are freed at once when the dict is out of memory.
 local FLUSHED_AT_ONCE = 20000
 
--- A Store holds the entries of one kind in one namespace; new_store lists its fields. The Registry, further down, opens the stores and has
--- the state that they have in common; _M.new lists its fields. These fields of a Store are used most:
---   store.entries  the shared dict with the values of all stores
---   store.account  counts the store's entries in the index, with these methods:
---                    usage()                returns the number of entries and the store's limit
---                    record(key, entry_id)  adds a reference to an entry
---                    sweep(n)               checks n references, drops those to expired entries, and returns how many it dropped
---                    evict()                frees one place, and returns true if that deleted a live entry
---
--- Each entry has a random ID, which tells it from an expired entry with the same key. The ID is stored as the entry's "flags", the
--- number that a shared dict keeps beside each value and that get() returns second.
+-- A Store holds the entries of one kind in one namespace. new_store() creates it. Its field `registry` has the state that all stores share,
+-- and `entries` is the shared dict with the values. Its `account` (store_index.lua) manages its list in the index, with these methods:
+--   usage()                returns the number of entries and the store's limit
+--   record(key, entry_id)  adds a reference to an entry
+--   sweep(n)               checks n references, drops those to expired entries, and returns how many it dropped
+--   evict()                frees one place, and returns true if that deleted a live entry
 local Store = {}
 local store_mt = { __index = Store }
 
@@ -73,8 +69,7 @@ end
 local function record_evictable(self, key, entry_id)
     local account = self.account
     local used, limit = account:usage()
-    -- A store of this kind can evict only while its limit is above 0. The limit drops to 0 if other namespaces have used up all capacity,
-    -- and eviction can then make no room. With can_evict = false, create() checks for room before it accepts an entry.
+    -- The limit drops to 0 if other namespaces have used up all capacity. Evicting then makes no room, so create() must stop relying on it.
     self.can_evict = limit > 0
     if used < limit then
         account:sweep(SWEPT_PER_NEW_ENTRY)
@@ -87,11 +82,11 @@ local function record_evictable(self, key, entry_id)
     account:record(key, entry_id)
 end
 
--- Add the batched entries to the index. If a key no longer has the same ID, its entry has expired or was replaced, and is skipped.
+-- Add the batched entries to the index. Skip a key whose ID has changed, because its entry has expired or was replaced.
 local function record_batch(registry)
     local entry_ids, stores = registry.batch_entry_ids, registry.batch_stores
     for key, entry_id in pairs(entry_ids) do
-        local _, current_entry_id = registry.entries:get(key)
+        local _, current_entry_id = registry.entries:get(key) -- the second result is the entry's "flags", where create() has put the ID
         if current_entry_id == entry_id then
             record_evictable(stores[key], key, entry_id)
         end
@@ -106,8 +101,8 @@ local function refuse(self)
     self.count_overflow()
     if self.kind.when_full == "reset" then
         self.registry.index:safe_set(self.reset_time_key, self.registry.wall_clock())
-        -- Drop all entries of the store at once, by incrementing its number of resets. That number is the account's "generation" (see
-        -- new_store). The sweep deletes every entry that was written in an earlier generation.
+        -- Count the reset. Each reference in the index records the number of resets at the time when it was written. So this makes all
+        -- entries of the store obsolete at once, and the sweep deletes them.
         increment(self.registry.index, self.resets_key)
     end
     return false, ERR_FULL
@@ -124,6 +119,8 @@ local function create(self, key, value, seconds)
             return refuse(self)
         end
     end
+    -- A random ID tells this entry from an expired one with the same key. The ID is stored as the entry's "flags", the number that a shared
+    -- dict keeps beside each value.
     local entry_id = math.random(store_index.ENTRY_ID_RANGE - 1)
     local ok, err = entries:safe_add(key, value, seconds, entry_id)
     -- The dict may be full of expired entries, because nginx looks for them only among the least recently used. Free them, and retry.
@@ -153,7 +150,8 @@ local function create(self, key, value, seconds)
     return true
 end
 
---- Move an entry that a worker of release 0.3 has written, so that an upgrade lifts no ban.
+--- Move an entry from the dict of release 0.3 into this store, so that an upgrade lifts no ban. The old dict has the entry under `key`, and
+-- this store gets it under `short_key`, which is a hash if the key is long.
 local function migrate_legacy_entry(self, key, short_key)
     local value = self.legacy_dict:get(key)
     local seconds = value and self.legacy_dict:ttl(key)
@@ -261,7 +259,7 @@ local Registry = {}
 --   overflow_counter  function(kind, namespace) returns a function that counts an evicted or refused entry
 --   kinds             replaces KINDS in tests
 function _M.new(deps)
-    local has_legacy_entries = deps.previous and deps.previous:get_keys(1)[1] -- fetches at most one key, to see whether there is any
+    local previous_has_entries = deps.previous and deps.previous:get_keys(1)[1] -- fetches at most one key, to see whether there is any
     local self = setmetatable({
         entries = deps.entries,
         index = deps.index,
@@ -270,7 +268,7 @@ function _M.new(deps)
         lost_workers = deps.lost_workers,
         overflow_counter = deps.overflow_counter,
         -- Ignore the dict of release 0.3 if it is empty, which saves a lookup for each key.
-        legacy_dict = has_legacy_entries and deps.previous,
+        legacy_dict = previous_has_entries and deps.previous,
         kinds = {},
         -- The values are weak, so a store that no filter uses is collected.
         stores_by_name = setmetatable({}, { __mode = "v" }),
@@ -303,8 +301,8 @@ local function new_store(registry, kind, namespace, name)
         count_overflow = registry.overflow_counter(kind.name, namespace), -- increments the metric of evicted and refused entries
         account = store_index.account({
             entries = registry.entries, index = registry.index, name = name, kind = kind,
-            -- The account treats all entries as obsolete when the result of this function changes. For counts of requests in progress, that
-            -- is when a worker dies. For the other kinds, it is when the store is reset.
+            -- When the result of `generation` changes, the account treats all entries as obsolete. For counts of requests in progress, that
+            -- happens when a worker dies. For the other kinds, it happens when the store is reset.
             generation = kind.counts_requests and registry.lost_workers or resets,
         }),
     }, store_mt)

@@ -5,13 +5,11 @@
 -- fails. So first_try() and retry() each pick a peer, and also decide whether another try may follow. If a granted retry turns out not to
 -- be allowed, the balancer "gives up": it ends the request with an error.
 --
--- The balancer works with three other pieces of state (see also docs/internals/data-plane.md):
---   * A route's policy has its timeouts and its number of tries. It is a short text in $headgate_policy, and not an EdgePolicy.
---   * An upstream's runtime (runtime.lua) tracks the health and load of the peers. It "blocks" a peer that must get no requests for
---     now, for example one that it has ejected after repeated failures. It also has the retry budget, which limits the retries of all
---     requests together.
---   * A request's mark is the value of $headgate_peer, such as "10.0.0.1:80". It tells the log phase which peer's count of requests in
---     flight to decrement. If the balancer gives up, a suffix of the mark says which status the client gets.
+-- Each upstream has a `runtime` (runtime.lua), which tracks the health and load of its peers. It "blocks" a peer that must get no requests
+-- for now, for example one that it has ejected after repeated failures. It also has the retry budget, which limits the retries of all
+-- requests together. See also docs/internals/data-plane.md.
+--
+-- In this file, a "policy" is not an EdgePolicy. It is a route's timeouts and number of tries, which arrive as a text in $headgate_policy.
 local affinity = require "headgate.upstream.affinity"
 local chash = require "headgate.upstream.algorithm.chash"
 local clusters = require "headgate.upstream.clusters"
@@ -20,7 +18,9 @@ local least_conn = require "headgate.upstream.algorithm.least_conn"
 local p2c = require "headgate.upstream.algorithm.p2c"
 local random = require "headgate.upstream.algorithm.random"
 local round_robin = require "headgate.upstream.algorithm.round_robin"
--- The parts of a mark's suffix. GAVE_UP is "-" and always comes last. TIMED_OUT is "t", and TOO_LARGE is "l".
+-- A request's "mark" is the value of $headgate_peer, such as "10.0.0.1:80". It tells the log phase which peer's count of requests in flight
+-- to decrement. When the balancer gives up, it appends a suffix that says which status the client gets, such as "t-" for a timeout. In a
+-- suffix, TIMED_OUT is "t", TOO_LARGE is "l", and GAVE_UP is the final "-".
 local GAVE_UP = require("headgate.upstream.peers").REFUSED
 local TIMED_OUT = require("headgate.upstream.peers").TIMED_OUT
 local TOO_LARGE = require("headgate.upstream.peers").TOO_LARGE
@@ -37,8 +37,8 @@ local ALGORITHMS = {
     chash = chash, ewma = ewma, least_conn = least_conn, p2c = p2c, random = random,
     round_robin = round_robin,
 }
--- A keepalive pool is an `upstream` block of nginx.conf, which holds idle connections. All upstreams share a fixed number of pools.
--- These are the number of pools, and the number of different lengths of their names. They must match nginxconf.Pools and
+-- A keepalive pool is an `upstream` block of nginx.conf, which holds idle connections. All upstreams share POOLS of them. The pools' names
+-- are padded to POOL_NAME_LENGTHS different lengths (pool_name has the reason). Both numbers must match nginxconf.Pools and
 -- nginxconf.poolName.
 local POOLS = 64
 local POOL_NAME_LENGTHS = 8
@@ -52,7 +52,7 @@ local BUSY = -3
 local BAD_GATEWAY, GATEWAY_TIMEOUT = 502, 504
 local CONTENT_TOO_LARGE = 413
 local UNAVAILABLE = 503
--- When the balancer gives up, it appends one of these suffixes to the mark: "t-" for 504, "l-" for 413, and for example "503-" for 503.
+-- The suffix of the mark for each status with which the balancer can give up: "t-" for 504, "l-" for 413, "503-" for 503, and so on.
 local SUFFIX_BY_STATUS = {
     [GATEWAY_TIMEOUT] = TIMED_OUT .. GAVE_UP, [CONTENT_TOO_LARGE] = TOO_LARGE .. GAVE_UP,
 }
@@ -73,8 +73,8 @@ local MAX_FREE_UNSENT_TRIES = 8
 -- 2. A dropped try used a keepalive connection that the peer had already closed. A limit is needed, because the request itself may be
 --    what makes the peer hang up.
 local MAX_DROPPED_TRIES = 32
--- 3. An early timeout is a try that ended at a deliberately short connect timeout (upstream.reconnect). It is meant for peers such as
---    NodePorts, which may have passed the connection to a dead pod. Waiting longer is then useless, but a new connection may reach
+-- 3. An early timeout is a try that ended at a deliberately short connect timeout (upstream.reconnect). That timeout is for peers such
+--    as NodePorts, which may pass a connection to a dead pod. Waiting longer is then useless, but a new connection may reach
 --    another pod. If a third of the pods are dead, only 1 of 6500 requests has 8 early timeouts in a row.
 local MAX_EARLY_TIMEOUTS = 8
 -- ngx.ctx.headgate_dropped counts a request's dropped tries, and how many of those sent no bytes. This is the value before the first drop.
@@ -92,12 +92,13 @@ local MIN_TUNNEL_IDLE_SECONDS = 3600
 -- MIN_TUNNEL_IDLE_SECONDS.
 _M.TUNNEL_POLICY_PREFIX = "~"
 
--- Return the options for an algorithm's new(). Two of them need an explanation, and both are for consistent hashing. `subset` is the number
--- of peers over which the requests with one hash key are spread. `ketama` is true to map keys to the same peers as ingress-nginx.
+-- Return the options for an algorithm's new().
 local function algorithm_options(deps, config)
     return {
-        random = deps.random, now = deps.now, load = deps.peers.load, subset = config.subset,
-        hash = deps.crc32, ketama = config.sameEndpoints,
+        random = deps.random, now = deps.now, load = deps.peers.load,
+        subset = config.subset, -- for consistent hashing: the number of peers over which the requests with one key are spread
+        hash = deps.crc32,
+        ketama = config.sameEndpoints, -- for consistent hashing: true to map keys to the same peers as ingress-nginx
     }
 end
 
@@ -110,8 +111,10 @@ end
 
 --- Return the name of the keepalive pool that an upstream uses with a profile (a backend protocol with TLS and buffer settings).
 -- @tparam table upstream built by builder()
--- @tparam string|nil profile_pool from model.Profile.Pool() in Go. nil selects the upstream's default pool, such as "08_http". A suffix
---   such as "_grpc" selects the pool with the same number, "08_grpc". Any other value is already a complete name.
+-- @tparam string|nil profile_pool from model.Profile.Pool() in Go. For an upstream whose default pool is "08_http":
+--   nil                 gives "08_http"
+--   "_grpc"             gives "08_grpc", the pool with the same number
+--   "headgate_fastcgi"  is returned as it is, like any name that does not begin with "_"
 -- @treturn string
 function _M.pool(upstream, profile_pool)
     if not profile_pool then
@@ -246,8 +249,7 @@ local function pick_ready_or_draining(upstream, ctx)
 end
 
 --- Pick a peer by the algorithm. The order of preference is: a ready peer, a draining peer, and as the last resort a blocked peer, such as
--- an ejected one. There is no last resort if the upstream has a concurrency limit per peer, because a peer may be blocked for being at that
--- limit.
+-- an ejected one. If the upstream has a concurrency limit per peer, blocked peers are never picked, because that could exceed the limit.
 -- @tparam table upstream built by builder()
 -- @tparam table ctx tried: the set of addresses that have failed, or nil; key: the string to hash, or nil
 -- @treturn table|nil the peer
@@ -282,9 +284,9 @@ local function try_acquire_peer(upstream, ctx)
     end
 end
 
---- Like try_acquire_peer, but repeat a failed search if the peers have a concurrency limit. With such a limit, a request only reaches the
--- balancer if some peer has room, and yet the search can fail. Suppose that two workers count a request against a peer's last free place at
--- the same moment. Both may see the limit exceeded, and undo their count. The place is then still free, and a second search finds it.
+--- Like try_acquire_peer, but search again if the peers have a concurrency limit and none was found. The request was admitted because some
+-- peer had room, but two workers may count a request against that last free place at the same moment. Both then see the limit exceeded, and
+-- undo their count. The place is still free, and a second search finds it.
 local function acquire_peer(upstream, ctx)
     local runtime = upstream.runtime
     runtime:sync_health() -- learns which failing peers the other workers have ejected
@@ -424,11 +426,12 @@ end
 --   get               reads an nginx variable
 --   handover          knows which upstream the router has chosen; see route/handover.lua
 --   state, upstreams  the pushed state and its upstreams; see shared/state.lua
---   spare             spare.given is true if this build of nginx grants a retry by itself after each dropped try (a "spare" try)
+--   spare             spare.given is true if this build of nginx grants a "spare try": one extra try, which it adds by itself after
+--                     each dropped try. With other builds, the balancer must grant that try in advance.
 --   used_keepalive    function() reports whether the last try reused a connection, or nil if unknown; see ffi/peer.lua
 --   policy_tries      optional; applies a route's "backend policy" to each try. That is a second, separate set of settings, which only
 --                     some routes have: retries with back-off, session persistence and backend TLS. See policy/tries.lua.
---   claim             optional; function() returns the upstream's ID after a cache miss, when `handover` has none; see cached.lua
+--   claim             optional; function() returns the upstream's ID for a request that has missed the response cache; see cached.lua
 --   timeout_is_final  optional; function() reports that the current request must not be retried after a read timeout
 -- @treturn function
 function _M.new(deps)
@@ -491,10 +494,11 @@ function _M.new(deps)
         ctx.tried, ctx.key = nil, nil
         local peer = acquire_peer(upstream, ctx)
         if not peer then
-            -- No peer is available. Normally we just set none. nginx then uses the only server in the pool's `upstream` block, a local
-            -- fallback server that responds with 503. But that would end in a 502 if the route uses TLS to its backend. So give up with an
-            -- explicit 503 if the upstream spans several clusters, where an administrator's test request may select a cluster that has no
-            -- peers.
+            -- No peer is available. Normally, returning without a peer is enough: nginx then uses the pool's local fallback server, which
+            -- responds with 503. If the route uses TLS to its backend, the client gets a 502 instead.
+            --
+            -- In an upstream with several clusters, an administrator's test request may select a cluster that has no peers. Give up with an
+            -- explicit 503 there.
             if upstream.clusters then
                 return give_up(get("headgate_peer") or "", UNAVAILABLE)
             end
@@ -504,15 +508,15 @@ function _M.new(deps)
         if short_timeout or policy.connect then
             api.set_timeouts(short_timeout or policy.connect, policy.send, policy.read)
         end
-        -- Decide whether to grant a second try. If in doubt, it is better to grant none than to give up later. Without a grant, the client
-        -- gets the peer's own error response. With a grant, nginx discards that response before it calls retry(), and keeps only its
-        -- status.
+        -- Decide whether to grant a second try. A grant has a price: nginx then discards the peer's error response before it calls retry(),
+        -- and keeps only its status. So if in doubt, grant none, and let the client get the peer's own response.
         local budget_allows_retry = runtime:began() -- counts the request for the retry budget
         local may_try_other_peer = policy.tries > 1 and upstream.count > 1
-        -- Even if the policy allows no other peer, a dropped try must be repeated. If this nginx grants no spare try for that, grant one
-        -- here, as a precaution.
+        -- A dropped try must be repeated even if the policy allows no other peer. If nginx gives no spare try for that, grant one here, as
+        -- a precaution.
         local wants_second_try = may_try_other_peer or not spare.given
-        -- A short connect timeout always needs that precaution, whatever the budget says: the try may time out although the peer is fine.
+        -- A try with a short connect timeout may time out although the peer is fine. So it always gets a second try, whatever the budget
+        -- says.
         if (budget_allows_retry and wants_second_try) or short_timeout then
             api.set_more_tries(1)
         end
@@ -536,14 +540,14 @@ function _M.new(deps)
         if was_reused ~= nil then
             return was_reused
         end
-        -- This build of nginx does not reveal whether the connection was reused, so guess: if the try had a connection at all (its connect
-        -- time is not "-"), assume that it was reused. The guess may be wrong, so make it only once per request. Never make it if nginx
-        -- grants spare tries, because nginx then covers a dropped try by itself.
+        -- This build of nginx does not reveal whether the connection was reused. So guess: if the try had a connection at all, assume that
+        -- it was reused. The guess may be wrong, so make it only once per request. Do not make it if nginx gives spare tries, because nginx
+        -- then repeats a dropped try by itself.
         if earlier_drops > 0 or spare.given then
             return false
         end
         local last_connect_time = (get("upstream_connect_time") or ""):match("([%d.-]+)[%s,:]*$")
-        return last_connect_time ~= "-"
+        return last_connect_time ~= "-" -- "-" means that the try had no connection
     end
 
     --- Repeat a try that failed on a dropped connection. It does not count against the policy's tries or the retry budget.
@@ -572,8 +576,7 @@ function _M.new(deps)
         return use_peer(runtime, peer, mark)
     end
 
-    -- Handle a failed try: pick the next peer, or give up. Not every try counts against the policy. For example, a request meets a
-    -- dropped connection, then a refused connection, and then a read timeout. It has used only one of its tries.
+    -- Handle a failed try: pick the next peer, or give up.
     --   failure       TRY_FAILED or RETRYABLE_RESPONSE
     --   last_dropped  the result of was_dropped()
     --   must_give_up  true if the route's backend policy makes its own retries, with back-off, so that none may happen here
@@ -596,8 +599,8 @@ function _M.new(deps)
         local policy = policy_of(runtime)
         local out_of_time = policy.total and _M.sum_response_times(get("upstream_response_time")) >= policy.total
         local unsent_tries, last_unsent = _M.count_unsent_tries(get("upstream_bytes_sent"))
-        -- After a read timeout, the pod has the request and may still be working on it. So some requests must not be repeated then
-        -- (timeout_is_final), unless the pod has since left the upstream.
+        -- After a read timeout, the pod has the request and may still be working on it. By default, a request on a Gateway API route is
+        -- then not repeated (timeout_is_final), unless the pod has since left the upstream.
         local was_read_timeout = status == GATEWAY_TIMEOUT and not last_unsent
         local must_not_repeat = was_read_timeout and deps.timeout_is_final and deps.timeout_is_final()
         if must_not_repeat and not runtime:has_left(last_address) then
@@ -621,8 +624,14 @@ function _M.new(deps)
             return repeat_dropped(upstream, tried, last_address, mark)
         end
 
-        -- Step 3: work out how many tries count against the policy, by subtracting the free tries from the total. unsent_tries also
-        -- includes the early timeouts and some dropped tries. They must not be subtracted twice, so other_unsent_tries leaves them out.
+        -- Step 3: work out how many tries count against the policy. For example, a request has met a dropped connection, a refused
+        -- connection and a read timeout:
+        --   total_tries    3
+        --   failed_peers   2, because the dropped try is not the peer's fault. An early timeout would not count either.
+        --   charged_tries  1, because the refused connection is a free unsent try
+        --
+        -- unsent_tries also includes the early timeouts and some dropped tries. other_unsent_tries leaves those out, so that no try is
+        -- subtracted twice.
         local other_unsent_tries = unsent_tries - earlier_dropped.unsent
         local short_timeout = short_connect_timeout(upstream, policy)
         local early_timeouts, last_was_early_timeout = 0, false
@@ -635,22 +644,20 @@ function _M.new(deps)
             other_unsent_tries = max(0, other_unsent_tries - early_timeouts)
         end
         local free_unsent_tries = min(other_unsent_tries, MAX_FREE_UNSENT_TRIES)
-        -- In the example above this function, total_tries is 3. The refused connection and the read timeout each rule out a peer, so
-        -- failed_peers is 2. Only the read timeout counts against the policy, so charged_tries is 1.
         local failed_peers = total_tries - early_timeouts - earlier_dropped.tries
         local charged_tries = failed_peers - free_unsent_tries
 
-        -- Step 4: check the policy, if that has not happened yet. Usually it was checked when this retry was granted. But the retry may
-        -- have been granted only as a precaution against an early timeout or a dropped try. For example, a route with one try gets such a
-        -- grant if nginx has no spare tries. If that try then meets a read timeout, the request must not use the grant.
-        -- Skip the check if the peer has sent a response. nginx has discarded it, so the client needs the retry to get any real response.
-        local peer_removed = upstream.reconnect and runtime:has_left(last_address)
+        -- Step 4: refuse a retry that the policy does not allow. An ordinary grant has already been checked against the policy, but a grant
+        -- that was only a precaution has not. For example, a route with one try gets such a grant in case its try is dropped. If the try
+        -- meets a read timeout instead, the request must not use the grant.
+        --
+        -- Do not refuse if the peer has sent a response. nginx has discarded it, so the client needs the retry to get any real response.
+        local peer_removed = upstream.reconnect and runtime:has_left(last_address) -- only for upstreams with a short connect timeout
         local granted_as_precaution = short_timeout or not spare.given
         if granted_as_precaution and not last_was_early_timeout and not got_response then
-            -- upstream.count does not include a removed peer, although failed_peers does. The comparison would then be misleading.
+            -- If the failed peer has been removed, failed_peers includes it and upstream.count does not, so the two cannot be compared.
             local no_peer_left = failed_peers >= upstream.count and not peer_removed
-            -- Give the answer that an ordinary grant would have given. That grant is decided before the try, when nobody knows yet that the
-            -- try will be free. So count the last try even if it was unsent.
+            -- Count the last try even if it was unsent. An ordinary grant does that too, because it is decided before the try has failed.
             local tries_including_last = last_unsent and charged_tries + 1 or charged_tries
             if no_peer_left or tries_including_last >= policy.tries then
                 return give_up(mark, status)
@@ -690,8 +697,8 @@ function _M.new(deps)
         elseif policy_has_try_left then
             local untried_peer_remains = failed_peers + 1 < upstream.count
             if untried_peer_remains then
-                -- Ask the retry budget to promise one more retry. That is not needed if the current retry was exempt, because the promise
-                -- that the request already holds is then still unused.
+                -- Ask the retry budget to promise one more retry. If the current retry was exempt from the budget, the request has not used
+                -- up its earlier promise, and needs no new one.
                 grant_another_try = exempt_from_budget or runtime:may_retry()
             end
             -- With a short connect timeout, grant a try even if no untried peer remains or the budget promises none. The try that starts
@@ -718,7 +725,7 @@ function _M.new(deps)
     return function()
         -- If this handler returns without a peer, nginx uses the pool's local fallback server, which responds with 503.
         local id = routed_upstream()
-        if not id and deps.claim then
+        if not id and deps.claim then -- the response cache hides the upstream's ID until a lookup has missed
             id = deps.claim()
         end
         id = id or ""
@@ -730,8 +737,8 @@ function _M.new(deps)
         local failure, status = api.get_last_failure()
         local dropped = failure and was_dropped(failure, status)
         local must_give_up
-        -- policy_tries.used stays false until this worker has seen a request with a backend policy (see deps above). For such a request,
-        -- balance() returns a wrapper of the upstream, which picks the peer as the backend policy demands.
+        -- A route's "backend policy" can ask for retries with back-off, or for session persistence. balance() then returns a wrapper of the
+        -- upstream, which picks peers accordingly. `used` is false until this worker has seen a request with such a policy.
         if policy_tries.used then
             upstream, must_give_up = policy_tries.balance(upstream, failure, dropped)
         end

@@ -34,17 +34,11 @@ local NO_RESPONSE_STATUS = 0 -- the status of a request that has received no res
 --   space     the size of the cache in bytes
 --   free      function() returns how many bytes may still be written to the cache's disk
 --   later     starts a timer; see shared/timers.lua
--- @treturn table Its functions take `lookup`, the cache filter's state for one request. The filter sets these fields:
---   cache_only    true if the request may only be served from the cache, and must not reach a backend
---   conf.on_background_update  function(lookup), the header filter of the request's background update
--- This module sets these fields:
---   upstream_id   the ID of the request's upstream
---   upstream_is_hidden  true while upstream_id is removed from `handover`
---   drops_errors  true if nginx discards a 5xx response of the backend, and serves a stale entry instead
---   update_request_id  the request ID of the background update, if there is one
+-- @treturn table Its functions take `lookup`, the cache filter's state for one request. The filter sets lookup.cache_only if the request
+--   may only be served from the cache, and must not reach a backend.
 function _M.new(deps)
     local ngx, handover, current_request_id = deps.ngx, deps.handover, deps.handover.place
-    local lookups = {} -- by request ID
+    local lookups = {} -- by the ID of the client's request
     local downloads = {} -- the downloads that watch() has registered, by lookup
     local timer_pending = false
     local self = {
@@ -89,8 +83,7 @@ function _M.new(deps)
     --- The balancer calls this when a request or its background update needs the backend.
     -- @treturn string|nil the upstream's ID; nil if there is no lookup, or if the request must not reach a backend
     function self.claim()
-        -- `lookups` is indexed by the ID of the client's request. entry.owner() returns that ID, even in a background update. So the two
-        -- IDs below differ exactly in a background update.
+        -- entry.owner() returns the ID of the client's request, even in a background update. In that case, it differs from request_id.
         local main_request_id = layout_matches.cache and entry.owner()
         local lookup = lookups[main_request_id]
         local request_id = current_request_id()
@@ -100,7 +93,7 @@ function _M.new(deps)
         -- If the cache has an expired entry that may be served on errors (stale-if-error), install a hook in nginx's C code.
         -- The hook discards a 5xx response of the backend, so that nginx serves the expired entry instead.
         if entry.may_serve_stale_on_error(ngx.time()) then
-            lookup.drops_errors = native.hooks().drop_errors(get_request())
+            lookup.drops_errors = native.hooks().drop_errors(get_request()) -- restore_status() reads this flag
         end
         if request_id == main_request_id then
             self.resume(lookup)
@@ -130,7 +123,7 @@ function _M.new(deps)
     function self.header()
         local lookup = layout_matches.cache and lookups[entry.owner()]
         if lookup and lookup.update_request_id == current_request_id() then
-            lookup.conf.on_background_update(lookup)
+            lookup.conf.on_background_update(lookup) -- a callback of the cache filter
         end
     end
 
@@ -175,10 +168,9 @@ function _M.new(deps)
         if lookup.update_request_id then
             deps.tries.stop_sharing_policy(lookup.update_request_id)
         end
-        -- A request may hold a place in its upstream's concurrency limit. The log phase normally releases that place, but cannot while the
-        -- upstream is hidden. It is still hidden if the client has left while the request waited for another request to fill the cache,
-        -- because neither claim() nor resume() has run then. So release the place here, and clear $headgate_peer, which says that the
-        -- request holds one.
+        -- A request may hold a place in its upstream's concurrency limit, which $headgate_peer records. The log phase normally releases
+        -- that place, but cannot while the upstream is hidden. So release it here. This happens if the client leaves while its request
+        -- waits for another request to fill the cache, because neither claim() nor resume() has run then.
         if lookup.upstream_is_hidden and not lookup.cache_only then
             deps.peers:finished(lookup.upstream_id, NO_RESPONSE_STATUS, deps.get)
             ngx.var.headgate_peer = ""

@@ -11,12 +11,9 @@
 -- for watched peers.
 --
 -- A peer can also be ejected because it is "silent": it accepts connections, but does not respond to probes (hang_detector.lua).
---
--- A peer_key looks like "shop/web/80|10.0.0.1:8080". Besides its value, an entry of a shared dict has an integer called "flags",
--- which is the last argument of safe_set and the second result of get. Some entries use it for a second number.
 
--- Extra seconds of TTL, so that a jump of the wall clock does not expire a key early. Such a key stays long after its ejection has ended,
--- so the code never relies on the key's existence, and compares the stored time instead.
+-- Extra seconds of TTL (one day), so that a jump of the wall clock does not expire a key early. The key of an ejection therefore outlives
+-- the ejection. To find out whether a peer is ejected, compare the stored time with the clock.
 local CLOCK_JUMP = require "headgate.shared.clock_jump"
 -- tally(dict, key, ttl, flags) increments a key, and returns the new value, or nil if the dict is full.
 local tally = require "headgate.shared.tally"
@@ -26,7 +23,9 @@ local ceil, floor, match = math.ceil, math.floor, string.match
 local _M = {}
 local mt = { __index = _M }
 
--- The prefixes of a peer's entries in the dict. Each is followed by the peer_key.
+-- The keys of a peer's entries in the dict. Each is one of these prefixes, followed by a peer_key such as "shop/web/80|10.0.0.1:8080".
+-- Besides its value, an entry has an integer called "flags", which is the last argument of safe_set and the second result of get. The first
+-- three entries keep a second number there.
 local EJECTED_UNTIL = "ejected/" -- the end of the ejection; flags: PAUSED or HUNG (see below) for a silent peer, otherwise 0
 local EJECTION_COUNT = "times/" -- the number of recent ejections; flags: the time at which the count is forgotten
 local FAILURE_COUNT = "failures/" -- the number of consecutive failures; flags: the time of the first failure
@@ -46,7 +45,7 @@ local MAX_EVENTS = 256
 -- The duration of an ejection (its back-off) is randomly extended by up to this fraction, so that peers that were ejected together do not
 -- return together.
 local JITTER = 0.2
--- The back-off doubles with each recent ejection, but at most this often.
+-- The back-off doubles with each recent ejection, up to this number of doublings.
 local MAX_DOUBLINGS = 20
 -- How long to remember that a peer has been silent.
 local SILENCE_SECONDS = 600
@@ -78,8 +77,8 @@ function _M:publish(peer_key)
     end
 end
 
---- Ask all workers to report the successes of a peer. A worker that reads the entry only after the watch has ended must still report its
--- next success. So the entry lives as long as the failure count does (FAILURE_SECONDS), and not just for WATCH_SECONDS.
+--- Ask all workers to report the successes of a peer, for WATCH_SECONDS and then until their next success. A worker that reads the entry
+-- only after WATCH_SECONDS must still report one success, to reset the count of failures. So the entry gets the TTL of that count.
 function _M:watch(peer_key)
     if self.dict:safe_set(WATCHED_UNTIL .. peer_key, self.now() + WATCH_SECONDS, FAILURE_SECONDS) then
         self:publish(peer_key)
@@ -127,7 +126,7 @@ function _M:record_failure(peer_key)
     if (self:watched_until(peer_key) or 0) < self.now() + 1 then
         self:watch(peer_key)
     end
-    return tally(dict, dict_key, FAILURE_SECONDS, floor(self.now())) or 1
+    return tally(dict, dict_key, FAILURE_SECONDS, floor(self.now())) or 1 -- a new entry gets the current time as its flags
 end
 
 --- Reset the count of consecutive failures.
@@ -221,8 +220,8 @@ function _M:ejected_until(peer_key)
     return nil
 end
 
---- Elect one worker to report that an ejection has ended.
--- @treturn boolean true only for the first worker that calls this
+--- Make sure that only one worker logs the end of an ejection. Every worker calls this when the ejection ends.
+-- @treturn boolean true only for the first caller
 function _M:claim_return_report(peer_key, ends_at)
     local dict_key = ("returned/%s/%d"):format(peer_key, ends_at * 1000)
     return self.dict:safe_add(dict_key, true, EVENT_SECONDS) == true
@@ -262,8 +261,8 @@ function _M:read_events(on_event)
 end
 
 --- Return the key of a peer, such as "shop/web/80|10.0.0.1:8080".
-function _M.key(id, address)
-    return id .. "|" .. address
+function _M.key(upstream_id, address)
+    return upstream_id .. "|" .. address
 end
 
 --- Split the key of a peer.

@@ -9,28 +9,28 @@
 -- the peer is PAUSED, and still gets the requests of its sticky sessions. Later it is HUNG, and gets no requests. The peer returns as soon
 -- as it responds to a probe.
 --
--- A peer can also be ejected for a different reason: too many failed requests. Both kinds of ejection set peer.ejected_until, but only
--- this module's kind sets peer.silence.
---
--- A probe is one request. A "check" of a suspect consists of its probe and the probes of the peers that it is compared with.
 -- A `runtime` is this worker's state of one upstream (runtime.lua), with the lists of its `ready` and `draining` peers.
 local HUNG = require("headgate.upstream.ejections").HUNG
 local PAUSED = require("headgate.upstream.ejections").PAUSED
-local base = require "headgate.upstream.runtime"
+local runtime_module = require "headgate.upstream.runtime"
 local probe = require "headgate.upstream.probe"
 
-local key_of = base.key_of -- key_of(runtime, peer) identifies a peer in the shared dict
+local key_of = runtime_module.key_of -- key_of(runtime, peer) identifies a peer in the shared dict
 
 local _M = {}
 local mt = { __index = _M }
 
--- All workers together check a suspect once in each period of this length.
+-- A "check" consists of the probe of a suspect and the probes of the peers that it is compared with. A suspect is checked once in each
+-- period of this length, by only one of the workers.
 local INTERVAL_SECONDS = 2
--- A check has three steps: the suspect is probed alone, then other peers are probed as well, and then the suspect gets extra time. The
--- other peers thus have 1 s to respond, and the suspect has 2 s in total. So a suspect is ejected only if it is at least twice as slow.
+-- The durations of the three steps of a check:
+--   0 to 0.5 s    only the suspect is probed
+--   0.5 to 1.5 s  up to COMPARED_PEERS other peers are probed too
+--   1.5 to 2 s    the suspect gets extra time
+-- So a suspect is ejected only if it has not responded in 2 s, while another peer has responded within 1 s.
 local ALONE_SECONDS, COMPARE_SECONDS, EXTRA_SECONDS = 0.5, 1, 0.5
 local COMPARED_PEERS = 3
--- A peer that is ejected for failed requests is not checked until this many seconds before that ejection ends.
+-- A peer can also be ejected for too many failed requests. Such a peer is not checked until this many seconds before its ejection ends.
 local RECHECK_SECONDS = 5
 -- Each failed check keeps the peer out for this long. The next check follows in about 3 s.
 local EJECT_SECONDS = 10
@@ -58,14 +58,13 @@ function _M.new(deps)
     }, mt)
 end
 
---- Return the "work" of one upstream: its pending checks. A "target" holds the protocol and the Host header with which to probe a peer.
--- They are taken from the request that made the peer a suspect.
+--- Return the "work" of one upstream, which is the table of its pending checks.
 local function work_of(self, runtime)
     local work = self.work_by_runtime[runtime]
     if not work then
         work = {
             queue = {}, -- the suspects that await a check, oldest first
-            target_by_suspect = {},
+            target_by_suspect = {}, -- a "target" says how to probe the peer: with which protocol and Host header
             target_by_ejected_peer = {}, -- the peers that this module has ejected, and checks until they recover
             running_timers = 0,
         }
@@ -83,6 +82,7 @@ end
 
 local function add_suspect(self, runtime, peer, get)
     local work = work_of(self, runtime)
+    -- A new suspect is probed with the protocol and Host header of the current request, whose nginx variables `get` reads.
     schedule(work, peer, work.target_by_suspect[peer] or probe.target(get))
 end
 
@@ -168,7 +168,7 @@ local function probe_suspect(self, runtime, peer, target)
     local result
     self.ngx.thread.spawn(function()
         result = send_within_limits(self, runtime, peer, target)
-        -- Do not signal a timeout. The waits below must then all run to their end, so that the suspect is compared with other peers.
+        -- Signal every result except a timeout. After a timeout, all three steps below must still run, to compare the suspect with others.
         if result ~= "timeout" then
             probe_done:post(1)
         end
@@ -203,11 +203,12 @@ local function eject_or_extend(registry, runtime, peer)
     local key = key_of(runtime, peer)
     local ejected_until = registry.now() + EJECT_SECONDS
     if peer.ejected_until then
-        -- The peer is already ejected, so extend the ejection. A PAUSED peer becomes HUNG after KEEP_SESSIONS_SECONDS. A peer that was
-        -- ejected for failed requests becomes HUNG at once.
-        local paused = peer.silence == PAUSED
+        -- The peer is already ejected, so extend the ejection. The peer stays PAUSED only if it has been silent for less than
+        -- KEEP_SESSIONS_SECONDS. Otherwise it is HUNG. That includes a peer that was ejected for failed requests, whose peer.silence is
+        -- nil.
+        local stays_paused = peer.silence == PAUSED
             and registry.ejections:silent_for(key) < KEEP_SESSIONS_SECONDS
-        runtime:set_silence(peer, math.max(peer.ejected_until, ejected_until), paused and PAUSED or HUNG)
+        runtime:set_silence(peer, math.max(peer.ejected_until, ejected_until), stays_paused and PAUSED or HUNG)
         return
     end
     registry.ejections:begin_silence(key) -- starts the time that silent_for() reports
@@ -222,7 +223,8 @@ local function check_suspect(self, runtime, work, peer, target)
     local registry = self.registry
     local key = key_of(runtime, peer)
     local period = math.floor(registry.now() / INTERVAL_SECONDS)
-    -- A peer that was ejected after failed requests needs no check until shortly before it returns.
+    -- Every ejection sets peer.ejected_until, but only an ejection by this module sets peer.silence. A peer that was ejected for failed
+    -- requests needs no check until shortly before it returns.
     local is_ejected_for_failures = peer.ejected_until and not peer.silence
     local stays_ejected = is_ejected_for_failures and peer.ejected_until - registry.now() > RECHECK_SECONDS
     local was_removed = peer.gone
@@ -251,7 +253,7 @@ local function check_suspect(self, runtime, work, peer, target)
         runtime:set_silence(peer, registry.now(), peer.silence)
         runtime:sync_health()
     end
-    -- If the peer is still ejected for hanging, keep its target, so that tick() schedules further checks. Otherwise this stores nil.
+    -- While the peer is ejected for hanging, tick() must keep checking it, and needs its target. For any other peer, this stores nil.
     work.target_by_ejected_peer[peer] = peer.silence and target
 end
 

@@ -4,22 +4,18 @@
 -- For example, a pod that keeps failing is ejected: it gets no requests for a while. When the ejection ends, its slow start raises its
 -- share of the traffic from 10% to 100%. A "push" is a configuration update from the daemon.
 --
--- A peer is a table that survives configuration pushes. The load-balancing algorithms read its fields address, weight, blocked and share
--- (docs/internals/data-plane.md). These are its fields:
+-- A peer is a table that survives pushes. The load-balancing algorithms read four of its fields (docs/internals/data-plane.md):
 --   address, weight
---   blocked        the peer must not be picked
+--   blocked        the peer must not be picked, because it is ejected, down or full
 --   share          during slow start, the fraction of its normal traffic that the peer gets
+--
+-- These fields of a peer say why it is blocked or in slow start:
 --   slow_start_at  when its slow start began
 --   ejected_until  when its ejection ends; nil if it is not ejected
 --   silence        set only if it was ejected because it responds to nothing, not even to a probe (hang_detector.lua). It is first
 --                  PAUSED, and the peer keeps its sticky sessions. If the silence lasts, it becomes HUNG, and the peer loses them.
 --   down           the daemon has marked it as down
 --   full           it is at its concurrency limit
---   gone           it was removed from the upstream
---   watched        this worker reports the peer's successful requests to the other workers. That costs time, so a peer is watched
---                  only for a while: after a failure, so that a success resets the shared count of consecutive failures, and during
---                  a probe, so that a success proves that the peer does not hang.
---   own_in_flight  this worker's requests in flight to it
 --
 -- Other files set these fields of a runtime. The remaining fields are described below, with their defaults.
 --   id          the upstream's ID
@@ -34,8 +30,8 @@ local max = math.max
 local ipairs, setmetatable = ipairs, setmetatable
 
 local _M = {}
+--- The class of all runtimes, with their methods and the default values of their fields. The files in runtime/ extend it as _M.class.
 local runtime = {}
---- The fields and methods that the runtime state of every upstream has.
 _M.class = runtime
 
 -- nginx's status of a request whose client left before the response.
@@ -45,7 +41,11 @@ _M.CLIENT_CLOSED = CLIENT_CLOSED
 -- spec/route/memory_spec.lua checks the memory use.
 local EMPTY_LIST = {}
 local peer_mt = { __index = {
-    own_in_flight = 0, weight = 1, gone = false, down = false, full = false, watched = false,
+    own_in_flight = 0, -- this worker's requests in flight to the peer
+    weight = 1,
+    gone = false, -- the peer was removed from the upstream
+    down = false, full = false,
+    watched = false, -- this worker reports the peer's successful requests to the other workers; see set_watched
 } }
 -- "Admission control" enforces an upstream's concurrency limits. All upstreams without limits share this instance, which admits every
 -- request.
@@ -72,10 +72,10 @@ runtime.has_peer_counters = false -- whether the peers have been given shared co
 runtime.watched_peer_count = 0
 runtime.examines_all_requests = false -- whether the log phase must process every request
 runtime.min_examined_status = CLIENT_CLOSED -- otherwise, it processes only requests with at least this status
-runtime.policies = false -- whether requests may have their own timeouts and retries, which the balancer must then look up
+runtime.policies = false -- whether a route with its own timeouts or retries uses this upstream, so that the balancer must look them up
 -- Whether the draining peers are a backup that takes over when no ready peer is available.
 runtime.draining_is_backup = false
--- An upstream with the default retry budget gets its budget object only at the first retry. Until then, it just counts requests.
+-- The retry budget, which limits the retries of all requests together. It is created at the first retry, and is false until then.
 runtime.budget = false
 
 -- Slow start begins with this share, because a peer without requests cannot show that it is
@@ -344,7 +344,9 @@ function runtime:sync_health()
     end
 end
 
---- Begin or stop reporting the successes of a peer to the other workers (ejections.lua).
+--- Begin or stop reporting the successes of a peer to the other workers. Reporting costs time, so a peer is "watched" only for a while:
+--   * after a failure, so that a success resets the shared count of consecutive failures
+--   * during a probe, so that a success proves that the peer does not hang
 function runtime:set_watched(peer, watched)
     if peer.watched ~= watched then
         peer.watched = watched
@@ -360,9 +362,8 @@ function runtime:refresh_peer(peer)
     local key = key_of(self, peer)
     local ejected_until, silence = shared:latest(key)
     local changed = false
-    -- Step 1: adopt the peer's latest ejection. An ejection that has already ended is ignored, unless the peer is silent. When a silent
-    -- peer responds to a probe again, the probing worker moves the end of its ejection to the current time. This worker must adopt that
-    -- earlier end too.
+    -- Step 1: adopt the peer's latest ejection, if it has not ended yet. For a silent peer, also adopt an end that has passed. That is how
+    -- the probing worker announces a recovery: it moves the end of the ejection to the current time.
     if ejected_until and (peer.silence or ejected_until > self.registry.now()) then
         changed = ejected_until ~= peer.ejected_until
         peer.ejected_until = ejected_until
@@ -373,13 +374,11 @@ function runtime:refresh_peer(peer)
             return changed
         end
     end
-    -- Step 2: start watching the peer if some worker has asked for that, which shows as a new value of watched_until. That worker may be
-    -- probing whether the peer hangs. So must_report_response makes runtime/requests.lua tell it about the peer's next response to a
-    -- client.
+    -- Step 2: start watching the peer if a worker has asked for that, which shows as a new value of watched_until.
     local watched_until = shared:watched_until(key)
     if watched_until and watched_until ~= peer.watched_until then
         peer.watched_until = watched_until
-        peer.must_report_response = true
+        peer.must_report_response = true -- that worker may be probing the peer, and needs to hear of its next response to a client
         self:set_watched(peer, true)
     end
     return changed

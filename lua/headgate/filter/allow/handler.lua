@@ -14,25 +14,27 @@ local _M = {}
 
 --- Return the name of the policy that authenticates clients on behalf of this policy, or "" if there is none.
 -- For example, the Gateway's policy "infra/login" has an `authenticate` block, and the route's policy "shop/admins" has only an `allow`
--- block. Then "shop/admins" inherits the claims of "infra/login", which lists it under `heirs`.
+-- block. "shop/admins" then tests the claims that "infra/login" has verified. The daemon records that by putting "shop/admins" in the list
+-- `heirs` of "infra/login".
 local function claims_source(policy_conf, route)
     -- route.steps holds the configuration of each filter of the route, by filter name.
     local authenticate = route.steps.authenticate
     if not authenticate then
         return ""
     end
-    for _, authenticating in ipairs(authenticate.list or {}) do
-        for _, heir_name in ipairs(authenticating.heirs or {}) do
+    for _, authenticating_conf in ipairs(authenticate.list or {}) do
+        for _, heir_name in ipairs(authenticating_conf.heirs or {}) do
             if heir_name == policy_conf.policy then
-                return authenticating.policy
+                return authenticating_conf.policy
             end
         end
     end
     return ""
 end
 
---- Return one fingerprint for each policy, so that the router can tell whether two routes enforce the same checks. The fingerprint
--- includes the source of the claims, because equal rules allow different clients if another policy authenticates them.
+--- Return one string (a fingerprint) for each policy. The router compares these strings to tell whether a request that has passed the
+-- checks of one route would also pass those of another. A fingerprint includes the source of the claims: the rule "group admin" admits
+-- different clients if a different login supplies the groups.
 function _M.checks(conf, route, serialize)
     local fingerprints = {}
     for i, policy_conf in ipairs(conf.list) do
@@ -99,12 +101,11 @@ end
 local function reject(verdicts, policy_conf, status, r)
     r:note("EdgePolicy " .. policy_conf.policy .. ": no rule of allow admits the request")
     local reason = status == 403 and "denied" or "unavailable"
-    -- verdicts.refused records the rejection in the metrics and the logs.
     local detail = reasons.describe_mismatches(policy_conf, r) -- such as "rule 1: the claim groups is missing"
     local user_name = user.name(r:claims_of(policy_conf))
-    verdicts.refused(r, policy_conf.policy, "allow", reason, detail, user_name)
+    verdicts.refused(r, policy_conf.policy, "allow", reason, detail, user_name) -- records the rejection in the metrics and the logs
     if status ~= 403 then
-        return r:answer(status, "not-loaded") -- sends the standard error page, and logs this reason
+        return r:answer(status, "not-loaded") -- sends the standard error page; the second argument is the reason for the logs
     end
     local has_custom_error_page = r.intercepts and r.intercepts[403] -- the set of statuses that have custom pages
     -- The authentication filter sets route.show_forbidden on routes with an OIDC login.
@@ -137,8 +138,8 @@ end
 function _M.new(pdk)
     local hooks = {}
 
-    -- Returning true from `early` lets the router run this filter directly, on its fast path. That is allowed because the filter changes
-    -- neither headers nor responses.
+    -- Returning true promises that this filter adds no header and ignores the response. The router may then run the filter while it routes
+    -- the request, which saves an internal redirect to another nginx location.
     function hooks.early()
         return true
     end

@@ -76,9 +76,9 @@ function _M.new(pdk)
         return (providers:get(name, r.stamp)) -- r.stamp identifies the version of the configuration
     end
 
-    --- Count one failed verification against a client's rate limit, which takes one "slot". `store` is the shared memory with the counters.
-    -- @treturn boolean false if no slot was free
-    local function take_failure_slot(store, rate_key)
+    --- Count one failed verification against a client's rate limit. `store` is the shared memory with the counters.
+    -- @treturn boolean false if the client has already reached the limit
+    local function count_failure(store, rate_key)
         return rate.take(store, rate_key, FAILURE_LIMIT, pdk.now())
     end
 
@@ -101,13 +101,13 @@ function _M.new(pdk)
     --- Verify the signature of a parsed JWT, within the client's rate limit for failures. `store` holds the counters of that limit.
     -- @return nothing if the signature is valid; otherwise the reason and an HTTP status
     local function signature_error(provider, jwt, r, store)
-        -- Each combination of Kubernetes namespace, key set and client IP has its own limit. An IPv6 client controls a whole /64, so use
-        -- only the first 8 bytes of the IP. Those bytes are the same for all IPv4-mapped addresses, such as ::ffff:192.0.2.1, so
-        -- unmap_ipv4 first converts such an address to its 4 IPv4 bytes.
+        -- Each combination of Kubernetes namespace, key set (keysID) and client IP has its own limit. An IPv6 client controls a whole /64,
+        -- so use only the first 8 bytes of the IP. unmap_ipv4 first turns an address such as ::ffff:192.0.2.1 into its 4 IPv4 bytes, or all
+        -- such addresses would share one limit.
         local client_ip_prefix = unmap_ipv4(r.get("binary_remote_addr")):sub(1, 8)
         local rate_key = "jwt " .. store.namespace .. " " .. provider.keysID .. client_ip_prefix
-        -- Check whether the client has reached its limit. A valid token must not count against the limit, so give the slot back at once.
-        if not take_failure_slot(store, rate_key) then
+        -- To find out whether the client has reached its limit, count a failure. Take it back at once, because the token may be valid.
+        if not count_failure(store, rate_key) then
             return "too many invalid tokens came from this address", 429
         end
         rate.give_back(store, rate_key, FAILURE_LIMIT)
@@ -117,9 +117,9 @@ function _M.new(pdk)
         if is_valid then
             return
         end
-        -- Take one slot for each key that was tried, because each attempt costs CPU time.
+        -- Count one failure for each key that was tried, because each attempt costs CPU time.
         for _ = 1, failed_attempts do
-            take_failure_slot(store, rate_key)
+            count_failure(store, rate_key)
         end
 
         -- The provider may have rotated its keys, so fetch them and try again. That can only help in two cases: no known key has the
@@ -133,7 +133,7 @@ function _M.new(pdk)
             elseif #newest_keys == 0 then
                 return "the keys of the issuer are not known yet", 503
             elseif no_known_key_fits then
-                take_failure_slot(store, rate_key)
+                count_failure(store, rate_key)
                 return _M.UNKNOWN_KEY, 401
             end
         end

@@ -15,8 +15,9 @@ local NOT_FOUND = 404
 local MAX_SECONDS = 2 ^ 31 -- the cap for larger values, from RFC 9111 section 1.2.2
 -- nginx cannot store a Vary header that is longer than MAX_VARY_BYTES. The limit for Cache-Control keeps the pattern matching fast.
 local MAX_VARY_BYTES, MAX_CONTROL_BYTES = 128, 1024
--- A response whose Vary header lists one of these is not stored. "*" matches no request. The other four are headers that the proxy
--- overwrites. The backend would choose the variant by the proxy's value, while nginx would store it under the value that the client sent.
+-- A response is not stored if its Vary header lists one of these. "*" means that it fits no later request. The other four are headers that
+-- the proxy overwrites. For example, the backend would choose its response by the real X-Real-IP, but nginx would store that response under
+-- the X-Real-IP that the client has sent.
 local UNSAFE_VARY = {
     ["*"] = true, ["x-real-ip"] = true, ["x-forwarded-for"] = true,
     ["x-original-forwarded-for"] = true, ["x-original-forwarded-host"] = true,
@@ -54,9 +55,9 @@ local function varies_safely(response)
         end
         varies_on_encoding = varies_on_encoding or name == "accept-encoding"
     end
-    -- Suppose that the client accepts gzip, and the backend sends gzip without "Vary: Accept-Encoding". nginx would then also serve the
-    -- compressed response to clients that cannot decode it. But if the client did not ask for the encoding, the backend evidently sends it
-    -- regardless, so the cache changes nothing.
+    -- Suppose that the client accepts gzip, and the backend sends gzip without "Vary: Accept-Encoding". That is unsafe to store, because
+    -- nginx would also serve it to clients that cannot decode gzip. It is safe if this client did not ask for gzip either: the backend then
+    -- sends gzip to everyone, with or without the cache.
     local encoding = response.content_encoding and lower(response.content_encoding)
     local client_chose_encoding = encoding and find(lower(response.accept_encoding or ""), encoding, 1, true)
     return #vary <= MAX_VARY_BYTES and (varies_on_encoding or not client_chose_encoding)
@@ -144,7 +145,8 @@ function _M.of(policy, response, now)
         if not may_serve_stale and not can_revalidate then
             return nil
         end
-        -- nginx treats an entry as fresh up to and including the second fresh_until, so that second must be in the past.
+        -- Subtract one more second. nginx treats an entry as fresh up to and including the second fresh_until, so `now` would still be
+        -- fresh.
         fresh_seconds = fresh_seconds - 1
     end
     local fresh_until = max(1, now + fresh_seconds) -- to nginx, the time 0 would mean "do not store"

@@ -34,11 +34,8 @@ local VOLATILE = set_of [[
     cache-control if-modified-since if-none-match if-range pragma priority range referer
     traceparent tracestate x-request-id
 ]]
--- Each request header has a class, which says how it affects the cache. The order of the numbers matters, because put_headers() compares
--- them with > and >=.
---
--- A policy can list headers in its setting keyHeaders. A listed header of the class ORDINARY, CREDENTIAL or COOKIE is always part of the
--- key, and never makes the request bypass the cache. The comments below describe the headers that are not listed.
+-- Each request header has a class, which says how it affects the cache, unless the policy lists the header in its setting keyHeaders. The
+-- order of the numbers matters, because put_headers() compares them with > and >=.
 local ORDINARY = 0 -- is not part of the key
 local ALWAYS_IN_KEY = 1 -- is part of the key, in plain text
 local FORWARDED = 2 -- comes from a trusted proxy, and is hashed into the key
@@ -47,6 +44,7 @@ local COOKIE = 4 -- normally bypasses the cache, unless the policy ignores all i
 local RANGE, CONDITION = 5, 6 -- a request bypasses the cache if it has headers of both classes
 local UNCACHEABLE = 7 -- always bypasses the cache
 local CLUSTER_SELECTOR = 8 -- bypasses the cache if a tester uses it to send the request to a particular Kubernetes cluster
+-- The classes of well-known headers. classify() decides about all other names.
 local CLASSES = {
     origin = ALWAYS_IN_KEY, cookie = COOKIE, range = RANGE, [":authority"] = ORDINARY,
     ["if-none-match"] = CONDITION, ["if-modified-since"] = CONDITION,
@@ -105,7 +103,7 @@ local function classify(name, reserved)
     if not class and reserved(dashed) and not is_client_ip_header(dashed) then
         class = FORWARDED
     end
-    -- The count wraps around from MAX_CACHED_NAMES to 1, and class_cache then starts afresh.
+    -- Bound the cache: after MAX_CACHED_NAMES names, the count wraps around to 1, and the cache is emptied.
     class_count = class_count % MAX_CACHED_NAMES + 1
     if class_count == 1 then
         class_cache = {}
@@ -182,9 +180,10 @@ local function joined_value(name, values)
     return headers.joined(name, values) or ""
 end
 
---- Append to `out` the name and current value of each header that filters have changed. `sent` has the headers as the client sent them, and
--- `current` as the filters have left them. With include_all, append the unchanged headers too, and add the value in `sent` to each. The
--- VOLATILE headers are always left out.
+--- Append to `out` the name and current value of each header that filters have changed, except for the VOLATILE headers.
+-- @tparam table sent the headers as the client sent them
+-- @tparam table current the headers as the filters have left them
+-- @param include_all a true value appends every header, changed or not, with both its current and its sent value
 -- @treturn table the set of the appended header names
 local function put_changes(out, sent, current, include_all)
     local added, names = {}, {}
@@ -250,9 +249,8 @@ function _M.new(pdk, crc32)
         put_field(sensitive, password)
         put_field(sensitive, external_auth and get("remote_addr") or "")
         local current = headers.all(r)
-        -- Suppose that a filter sets "X-Tenant: a", and the client has sent the same header. put_changes() sees no difference then, but the
-        -- response still belongs to that tenant. So also append the headers in r.cache.written, where filters list those that they have
-        -- set.
+        -- r.cache.written lists the headers that filters have set. put_changes() alone would miss one that has not changed: a filter sets
+        -- "X-Tenant: a", and the client has sent the same. The response still belongs to that tenant, so append these headers too.
         for _, name in ipairs(r.cache.written or EMPTY) do
             put_field(sensitive, VOLATILE[name] and "" or name .. ":" .. joined_value(name, current[name]))
         end
@@ -267,6 +265,8 @@ function _M.new(pdk, crc32)
         for i = 0, n - 1 do
             local value = list[i].value
             local name = ffi.string(list[i].key.data, math.min(list[i].key.len, MAX_NAME_BYTES))
+            -- A policy can list headers in its setting keyHeaders. A listed header of the class ORDINARY, CREDENTIAL or COOKIE is always
+            -- part of the key, and never makes the request bypass the cache.
             local is_key_header = conf.key_header_set[name]
             local class = CREDENTIAL -- the class of a header from which the route's authentication reads tokens
             if not conf.credential_headers[name] then
@@ -274,9 +274,8 @@ function _M.new(pdk, crc32)
             end
             local belongs_in_key = is_key_header or class ~= ORDINARY
             if class >= UNCACHEABLE then -- UNCACHEABLE or CLUSTER_SELECTOR
-                -- With the header Headgate-Cluster, a tester can send a request to a particular cluster. Such a request must not share
-                -- responses with normal requests. If the header selects no cluster, it is ignored, unless the policy lists it in
-                -- keyHeaders.
+                -- A tester can send a request to a particular cluster with the header Headgate-Cluster. Such a request must not share
+                -- responses with normal requests. If the header selects no cluster and is not in keyHeaders, it is ignored.
                 if class == UNCACHEABLE or is_key_header or pdk.builtin.selects_test_cluster() then
                     return false
                 end
@@ -293,8 +292,8 @@ function _M.new(pdk, crc32)
                 if class == CREDENTIAL and not is_key_header and not authenticated then
                     return false
                 end
-                -- FORWARDED, CREDENTIAL and COOKIE headers, which are the classes above ALWAYS_IN_KEY that get here, go into the HMAC. The
-                -- others go into the key in plain text.
+                -- Only headers that may identify a user (FORWARDED, CREDENTIAL and COOKIE) have a class above ALWAYS_IN_KEY here. They go
+                -- into the HMAC, and the others into the key in plain text.
                 local out = class > ALWAYS_IN_KEY and sensitive or key
                 out:put(name, ":", value.len, " "):putcdata(value.data, value.len)
             end
@@ -320,7 +319,7 @@ function _M.new(pdk, crc32)
         return conf.has_password_auth and sent.authorization -- the client has sent the route's password
     end
 
-    --- Append everything besides the URL that the response may depend on.
+    --- Append everything besides the URL that the response may depend on. `backend` is the ID of the request's upstream.
     -- @tparam table|false|nil sent the headers as the client sent them; passed only if conf.filters_may_change_request is set
     -- @return[1] a hash of the key so far, which identifies this variant of the URL
     -- @return[2] "" if the key depends only on the URL and the route
@@ -333,6 +332,7 @@ function _M.new(pdk, crc32)
         if not allows_query(conf, sent, authenticated) then
             return nil
         end
+        -- host.id tells apart hosts with the same name on different Gateway listeners or Ingress classes. Other hosts have no ID.
         key:put(conf.digests_by_backend[backend] or route_digest(conf, backend), r.host.id or "", "\n")
         local length_without_variant = #key
         local already_in_key = EMPTY -- the headers that put_user has already added

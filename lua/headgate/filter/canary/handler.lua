@@ -9,8 +9,8 @@
 --   header, cookie  the names of the header and the cookie with which a client can choose it
 --   value, pattern  the exact value or the regex that the header must match; without them, the header must be "always" or "never"
 --   session         the name of its sticky cookie
---   mark            a tag that the values of its sticky cookie contain. The main backend may use the same cookie name, so only the mark
---                   shows that a session belongs to this canary.
+--   mark            a tag in the value of its sticky cookie; nil without sticky sessions. The canary and the main backend may use
+--                   the same cookie name, so only the mark shows whose session it is.
 local text = require "headgate.pdk.text"
 
 local format, max = string.format, math.max
@@ -61,15 +61,15 @@ local function matches(r, header, pattern)
 end
 
 function _M.new(pdk)
-    local read = pdk.get -- reads an nginx variable
+    local get_variable = pdk.get
     -- cookie_mark(value) returns the canary mark in a sticky cookie, if it has one.
     local cookie_mark = pdk.builtin.cookie_mark
-    -- cookie_is_for(upstream, value) reports whether a sticky cookie from ingress-nginx contains the hash of that upstream.
+    -- cookie_is_for(upstream, value) reports whether a sticky cookie was issued by ingress-nginx for that upstream.
     local cookie_is_for = pdk.builtin.cookie_is_for
 
     -- Read an nginx variable without copying a long value.
     local function get(name)
-        return read(name, in_place)
+        return get_variable(name, in_place)
     end
 
     --- Check whether the client has opted in to or out of a canary. The header takes precedence over the cookie.
@@ -106,7 +106,7 @@ function _M.new(pdk)
         return has_mark or cookie_is_for(upstream, cookie_value)
     end
 
-    -- Return a true value if the client has a sticky session with the main backend, and that backend has endpoints.
+    -- Report whether the client has a sticky session with the main backend, and that backend has endpoints.
     local function stays_on_main(conf, r)
         local cookie_value = conf.session_variable and get(conf.session_variable) or ""
         if cookie_value == "" or cookie_mark(cookie_value) then -- there is no session, or the mark shows that it is a canary's session
@@ -120,7 +120,7 @@ function _M.new(pdk)
                 end
             end
         end
-        return r:upstream(r.route.backend or "") -- nil if the main backend has no endpoints
+        return r:upstream(r.route.backend or "") -- the upstream serves as true; it is nil if the main backend has no endpoints
     end
 
     -- Return the canary for this request and the reason for the choice, or nil for the main backend.
@@ -129,8 +129,8 @@ function _M.new(pdk)
             return nil
         end
         local list = conf.list
-        local random = pdk.random() * conf.draw_limit
-        -- Look at all canaries before deciding, because a sticky session with a later canary beats the client's opt-in to an earlier one.
+        local drawn_number = pdk.random() * conf.draw_limit
+        -- Look at all canaries before deciding. A sticky session with any canary wins, then the first opt-in, and then the random draw.
         local opted_in_canary, opt_in_source, drawn_canary
         for i = 1, #list do
             local canary = list[i]
@@ -139,12 +139,11 @@ function _M.new(pdk)
                 if canary.mark and session_began_on(canary, r, get(canary.session_variable) or "") then
                     return canary, "its sticky session"
                 end
-                -- choice is true if the client has opted in, false if it has opted out, and nil if it has done neither. The first opt-in
-                -- wins. A client that has opted out is also excluded from this canary's random draw.
+                -- A client that has opted out (choice is false) is also excluded from this canary's random draw.
                 local choice, source = client_choice(canary, r)
                 if choice and not opted_in_canary then
                     opted_in_canary, opt_in_source = canary, source
-                elseif choice == nil and random >= canary.interval_start and random < canary.interval_end then
+                elseif choice == nil and drawn_number >= canary.interval_start and drawn_number < canary.interval_end then
                     drawn_canary = canary
                 end
             end

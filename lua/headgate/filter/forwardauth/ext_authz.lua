@@ -1,5 +1,6 @@
---- Implements the Gateway API's ExternalAuth filter with Envoy's ext_authz protocols (forwardauth.Filter in Go). Each `check` describes
--- one authorization server that must allow the request `r`. If a server fails, the client gets a 500.
+--- Implements the Gateway API's ExternalAuth filter with Envoy's ext_authz protocols (forwardauth.Filter in Go). A route can have several
+-- such filters. Each is a `check` in the list conf.checks, and describes one authorization server that must allow the request `r`. If a
+-- server fails, the client gets a 500.
 --
 -- The proxy calls hooks.access to decide about a request, hooks.send just before the request goes to the backend, and hooks.header for
 -- the response. A hook returns true if it has responded itself, as r:answer (an error page) and r:respond (a given body) do.
@@ -50,7 +51,7 @@ end
 --- Return the edits that copy the headers of a server's rejection to the client's response. The authentication method `external` of
 -- EdgePolicies uses this function. It raises an error if validate_edits rejects the headers.
 function _M.rejection_header_edits(response)
-    local no_check = nil -- parsing a rejection needs no settings
+    local no_check = nil -- parse_response needs a check's settings only for a response that allows the request
     local all = http_protocol.parse_response(no_check, response).response_edits
     local edits = {}
     validate_edits(all, { edit_count = 0, edit_bytes = 0 })
@@ -72,14 +73,14 @@ local function sanitized_headers(check, r)
     for _, name in ipairs(http.DESCRIBING) do -- names such as x-original-url and x-forwarded-method
         overrides[name] = false
     end
-    -- r.listener is "forwarded" if trusted proxies may be in front of the gateway. X-Forwarded-Port, whose value is $headgate_port, may
-    -- then have been taken from the request. Keep it only if it equals $headgate_own_port, the port that the gateway has determined itself.
+    -- If trusted proxies are configured, r.listener is "forwarded", and the X-Forwarded-Port that we send ($headgate_port) may have been
+    -- copied from the request. Remove it unless it equals the port that the gateway has determined itself ($headgate_own_port).
     if r.listener == "forwarded" and get("headgate_port") ~= get("headgate_own_port") then
         overrides["x-forwarded-port"] = false
     end
-    -- The route may also edit headers, with a RequestHeaderModifier filter. Its first check.after edits come before this check, and `all`
-    -- already reflects them. Their values come from the route and not from the client, so the overrides must not undo them. For example, if
-    -- an edit sets X-Forwarded-Host, the server gets that value.
+    -- The route may also edit headers, with a RequestHeaderModifier filter. check.after is the number of its edits that come before this
+    -- check. Those edits are trusted, so the overrides must not undo them. For example, if an edit sets X-Forwarded-Host, the server gets
+    -- that value.
     for i = 1, check.after do
         local edit = r.route.steps.request_headers.edits[i]
         local lower_name = edit[NAME]:lower()
@@ -154,7 +155,7 @@ function _M.new(pdk)
         -- $hg_loop is the value of CDN-Loop for the next hop. It is empty if the request has passed through headgate too often.
         must(get("hg_loop") ~= "", "it leads back to the gateway")
         local protocol = check.grpc and grpc_protocol or http_protocol
-        -- target.of returns the normalized path and query. check.path, if set, changes the path for the server.
+        -- target.of returns the request's normalized path and query. check.path is an optional change of that path, only for the server.
         local subrequest = protocol.build_request(check, r, {
             method = ngx.req.get_method(), target = target.of(r, check.path), body = body,
             headers = headers_for_server(check, r),
@@ -166,8 +167,9 @@ function _M.new(pdk)
         request.repeatable = true -- The request may be retried, even if it has a body.
         r:permit(request, "check") -- pdk.call sends only requests with a declared purpose
         local response = must(pdk.call(upstream, request))
-        -- pdk.call cannot itself speak HTTP/2 or verify TLS certificates. It sends such calls through an internal nginx server, and
-        -- request.through is then set. That server responds with 502 if its connection fails, and never retries a POST. So retry once here.
+        -- pdk.call cannot itself speak HTTP/2 or verify TLS certificates. Such a call goes through an internal nginx server, which
+        -- request.through indicates. If that server's connection fails, it responds with 502, and does not retry a POST. So retry once
+        -- here.
         if request.through and response.status == 502 then
             response = must(pdk.call(upstream, request))
         end
@@ -218,12 +220,11 @@ function _M.new(pdk)
     end
 
     function hooks.access(conf, r)
-        -- r.ext_authz serves two purposes, which saves a table for each request. Its two named fields are the running totals for
-        -- validate_edits. Its array part collects the servers' edits of the response: run_check appends them, and hooks.header applies
-        -- them.
+        -- To save a table for each request, r.ext_authz holds two things. Its named fields are the running totals for validate_edits. Its
+        -- array part is the list of response header edits, which run_check fills and hooks.header applies.
         r.ext_authz = { edit_count = 0, edit_bytes = 0 }
-        -- A client could pass the checks of this host, and name another host of this gateway in X-Forwarded-Host. pin_host() resets
-        -- such a header.
+        -- A client could pass the checks of public.example, and send "X-Forwarded-Host: admin.example" to mislead the backend. pin_host()
+        -- resets that header if it names another host of this gateway.
         r:pin_host()
         for _, check in ipairs(conf.checks) do
             if r.explaining then -- a dry run by `headgate explain`

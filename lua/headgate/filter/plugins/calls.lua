@@ -2,7 +2,8 @@
 -- (plugins.Endpoint in Go).
 --
 -- A plugin runs either for a client request, or as a periodic background "task". The functions here take `state`, the plugin's state for
--- one such run. state.hook names the plugin function that is running, such as "access" or "task", and is false while it waits.
+-- one such run. state.hook names the plugin function that is running, such as "access" or "task". It is false while the plugin waits for
+-- the network.
 --
 -- Plugin code runs under a CPU limit, which the module `budget` enforces.
 local budget = require "headgate.filter.plugins.budget"
@@ -78,7 +79,8 @@ end
 
 --- Wrap the callback that a plugin has passed to each_item or each_line, so that each item gets a fresh CPU budget. Only tasks may use
 -- these two methods.
--- @treturn function returns an error message if reading must stop
+-- @treturn function function(item, list_name) returns an error message if reading must stop. list_name says which array of a JSON object
+--   the item comes from: {"new": [1, 2]} gives the calls (1, "new") and (2, "new").
 local function wrap_item_callback(pdk, state, callback)
     local slice_began = pdk.now()
     return function(item, list_name)
@@ -90,8 +92,8 @@ local function wrap_item_callback(pdk, state, callback)
         if ngx.worker.exiting() then
             return "the worker is shutting down"
         end
-        -- The task is waiting for the response, so state.hook is false, and the plugin API would refuse all calls. The callback needs that
-        -- API, so mark the task as running until the callback returns.
+        -- The plugin API refuses all calls while state.hook is false, as it is here, because the task is waiting for the response. The
+        -- callback needs that API, so mark the task as running until the callback returns.
         state.hook = "task"
         local skip_cpu_limit = false
         local ok, err = budget.run(skip_cpu_limit, callback, item, list_name) -- returns like pcall
@@ -122,7 +124,7 @@ function _M.new(pdk)
         local r = state.r -- the client's request, or a stand-in for it in a task
         local endpoint = state.settings.endpoints[url]
         if not endpoint then
-            budget.blame("the URL is not a value of type url in the configuration") -- raises an error at the plugin's line
+            budget.blame("the URL is not a value of type url in the configuration") -- raises an error that names the plugin's line
         end
         options = options or {}
         local problem = validate_options(options)
@@ -137,8 +139,8 @@ function _M.new(pdk)
         local connection_settings = endpoint.to -- the ID of the URL's upstream, and how to connect to it
         local upstream = r:upstream(connection_settings.upstream)
         -- A server outside the cluster could send the call back to this gateway, in an endless loop. The CDN-Loop header (RFC 8586) detects
-        -- that by listing each pass through a gateway. $hg_loop has the header's next value, or is empty if the client's request has
-        -- already passed too often. A task has no client request, so it starts a new list.
+        -- that, because each pass through a gateway adds an entry. $hg_loop is the header of the client's request plus our entry, or "" if
+        -- that request has passed too often. A task has no client request, so its header has only our entry.
         local cdn_loop = state.hook == "task" and "headgate" or r.get("hg_loop")
         if not upstream then
             return nil, "it has no endpoints"
@@ -156,7 +158,8 @@ function _M.new(pdk)
         local request = http.request(connection_settings, method, target_of(endpoint, options), header_values)
         request.body = options.body
         request.timeout = options.timeout or DEFAULT_TIMEOUT
-        r:permit(request, "own_request") -- pdk.call sends only permitted requests; "own_request" means that it is not the client's
+        -- pdk.call sends only requests with a declared purpose. "own_request" means that this is not a copy of the client's request.
+        r:permit(request, "own_request")
         return upstream, request
     end
 

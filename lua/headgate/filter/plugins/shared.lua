@@ -17,7 +17,7 @@ local mt = { __index = _M }
 _M.MAX_TTL = 31 * 24 * 3600
 --- The longest string value. Together with its key, it fits in one page of shared memory.
 _M.MAX_STRING_BYTES = 3900
--- A string up to this length takes no more memory than a counter, so it goes into the store for small values.
+-- A string up to this length takes no more shared memory than a number, so it counts as a small value.
 local MAX_SMALL_STRING_BYTES = 20
 -- The TTL of a marker. It is longer than that of any network, so a marker never expires while a network needs it.
 local MARKER_SECONDS = _M.MAX_TTL + 60
@@ -25,9 +25,10 @@ local HASH_BYTES = 12
 local MAX_CACHED_SETS = 100
 local ADDRESS_SIZES = { 4, 16 } -- the bytes of an IPv4 and of an IPv6 address
 
---- Return a short key prefix that is unique to this plugin and policy.
-local function key_prefix(self, name)
-    return self.sign(self.title .. "\n" .. name):sub(1, HASH_BYTES)
+--- Return a short key prefix that is unique to this plugin, its policy and `purpose`. The purpose is "values" for the key-value data, or
+-- for example "set banned" for the set of networks named "banned".
+local function key_prefix(self, purpose)
+    return self.sign(self.title .. "\n" .. purpose):sub(1, HASH_BYTES)
 end
 
 --- Create the shared data of one plugin in one policy.
@@ -38,9 +39,8 @@ function _M.new(pdk, entry)
         sign = pdk.sign, -- a keyed hash
         title = entry.title,
         sets = {}, set_count = 0, -- this worker's cache of sets by name, and its size
-        -- The two stores have separate quotas, but keep their entries in the same shared dict. A write must go through the store that fits
-        -- the value's size, so that the right quota is charged. Reads and deletions always use small_store, which also finds the entries of
-        -- large_store.
+        -- A "store" is a view of one shared dict, with a quota for each namespace. Small and large values have separate quotas, so a write
+        -- must use the store that fits the value. Either store can read or delete any entry, because both use the same dict.
         small_store = pdk.store("plugins", entry.policy), -- numbers, booleans and short strings; evicts entries when it is full
         large_store = pdk.store("texts", entry.policy), -- longer strings, markers and versions; rejects new entries when it is full
     }, mt)
@@ -55,7 +55,8 @@ local function store_for(self, value)
     return self.small_store
 end
 
---- Store a value, or delete it if it is nil. If the old value was charged to the other store, delete it first.
+--- Store a value, or delete the entry if the value is nil. An entry counts against the quota of the store that created it. So if a long
+-- string replaces a number, for example, the old entry is deleted, and large_store creates a new one.
 -- @return true, or nil and an error
 local function put(self, key, value, seconds)
     local old = self.small_store:get(key)
@@ -86,7 +87,7 @@ end
 local function network_set(self, name)
     if not self.sets[name] then
         if self.set_count == MAX_CACHED_SETS then
-            self.sets, self.set_count = {}, 0
+            self.sets, self.set_count = {}, 0 -- the cache is full, so start an empty one
         end
         self.set_count = self.set_count + 1
         self.sets[name] = { key_prefix = key_prefix(self, "set " .. name) }
@@ -110,8 +111,8 @@ local function add_marker(self, set, size, bits)
     local store = self.large_store
     local marker = marker_key(set, size, bits)
     local version_key = set.key_prefix
-    -- incr(key, 0, initial, ttl) leaves an existing version unchanged, and creates a missing one. The version starts at a random number, so
-    -- that a set that has expired and is recreated does not repeat a version that a worker has cached.
+    -- Make sure that the set has a version: adding 0 leaves an existing version unchanged, and creates a missing one from initial_version.
+    -- That number is random, so that a set that expires and is created again does not repeat a version that a worker has cached.
     local initial_version = math.random(2 ^ 30)
     local version, version_err = store:incr(version_key, 0, initial_version, MARKER_SECONDS)
     if not version then
@@ -129,7 +130,8 @@ local function add_marker(self, set, size, bits)
     return true
 end
 
--- Find the prefix lengths in use, longest first, by looking for every possible marker.
+-- Find the prefix lengths in use by looking for every possible marker. The result lists them for each address size, longest first.
+-- For the set with 192.0.2.7/32 and 10.0.0.0/8, it is { [4] = { 32, 8 }, [16] = {} }.
 local function read_lengths(self, set)
     local lengths = {}
     for _, size in ipairs(ADDRESS_SIZES) do

@@ -3,8 +3,7 @@
 -- alternative path, to see whether it would be rejected. The dry run does not change the real request, and sends and counts nothing.
 --
 -- The dry run works on `trial`, a throwaway request with the alternative path. `real` is the client's request. One request can have several
--- alternative paths, and so several dry runs. In both objects, the field `snippet` is the state of the snippet's interpreter, and
--- route.steps holds the settings of the route's filters, by name. The snippet filter's name is "rules".
+-- alternative paths, and so several dry runs. In both objects, the field `snippet` is the state of the snippet's interpreter.
 local access = require "headgate.filter.snippet.access"
 local original_headers = require "headgate.filter.snippet.claims" -- shows a snippet the request headers that the proxy has removed
 local text = require "headgate.pdk.text"
@@ -73,11 +72,11 @@ end
 --- Return the set of limit_req and limit_conn zones that count a request, each as "NAMESPACE ZONE".
 local function limit_zones(r)
     local set = {}
-    -- The limits come from two blocks (scopes) of the snippet. r.snippet.scope is the block in which the request has ended up, such as a
-    -- location. program.paths holds the directives that apply to the Ingress's own paths. `rates` lists a block's limit_req directives, and
-    -- `inFlight` its limit_conn directives.
+    -- A snippet has blocks (scopes), and the limits of two of them count. The first is the block in which the request has ended up, such as
+    -- a location. The second, program.paths, has the directives for the Ingress's own paths. route.steps.rules is the settings of the
+    -- snippet filter.
     for _, scope in ipairs({ r.snippet.scope, r.route.steps.rules.program.paths }) do
-        for _, list in ipairs({ scope.rates or EMPTY, scope.inFlight or EMPTY }) do
+        for _, list in ipairs({ scope.rates or EMPTY, scope.inFlight or EMPTY }) do -- the directives limit_req and limit_conn
             for _, limit in ipairs(list) do
                 set[r.route.made_by[NAMESPACE] .. " " .. limit.zone] = true
             end
@@ -112,12 +111,13 @@ function _M.refuses(run_program, conf, trial, has_trusted_proxies)
     local real = trial.real_request
     local path_before_run = trial.path
     replace_methods(trial)
-    -- Give the trial the real request's context.
-    trial.carried = real.carried -- set if a snippet on another route has rewritten the request to this route; that snippet's state
+    -- Give the trial the real request's context. If another route's snippet has rewritten the request to this route, `carried` is the state
+    -- of that snippet. Otherwise it is nil.
+    trial.carried = real.carried
     trial.removed = real.removed -- forged headers that the proxy has removed
     trial.withheld = real.withheld -- credentials that the proxy has removed
-    -- Note whether the client has sent a TLS certificate. That counts only if the route has the filter that asks for one. nginx reports
-    -- "NONE" if no certificate was sent.
+    -- Note whether the client has sent a TLS certificate. That counts only if the route's filters (route.steps) include the one that asks
+    -- for a certificate. nginx reports "NONE" if none was sent.
     local asks_for_certificate = real.route.steps and real.route.steps.client_certificate
     trial.client_certificate = asks_for_certificate and (trial.get("ssl_client_verify") or "NONE") ~= "NONE"
 
@@ -137,9 +137,8 @@ function _M.refuses(run_program, conf, trial, has_trusted_proxies)
     original_headers.begin(trial, conf.program, has_trusted_proxies) -- lets rules see the removed headers
     local stopped = run_program(conf, trial) or access.check(conf, trial) -- access.check applies the snippet's allow and deny lists
 
-    -- The dry run may have passed through a limit or a rewrite. Neither is a refusal. They matter only if the real request escapes them,
-    -- and that is not known yet, because the snippet has not run for it. So record them on the real request, together with the method
-    -- evades(), which route/protection/ambiguity.lua calls after the filters.
+    -- The dry run may have met a limit or a rewrite. That matters only if the real request evades them, which is not known until the
+    -- snippet has run for the real request. So record them there.
     if not stopped then
         real.alternative_zones = real.alternative_zones or {}
         for zone in pairs(limit_zones(trial)) do
@@ -147,7 +146,7 @@ function _M.refuses(run_program, conf, trial, has_trusted_proxies)
         end
     end
     real.alternative_is_rewritten = real.alternative_is_rewritten or trial.path ~= path_before_run
-    real.evades = evades
+    real.evades = evades -- route/protection/ambiguity.lua calls real:evades() after the filters have run
     return trial.refused == true
 end
 

@@ -35,12 +35,12 @@ function _M.media_type(content_type)
     return lower(match(tostring(content_type), "^[^; ]*"))
 end
 
---- Call apply(r, rule) for each rule in the list scope[field]. A scope is a block of the snippet, and scope.outer is the block that
--- encloses it. The rules of enclosing blocks run first.
-function _M.for_each_rule(r, scope, field, apply)
+--- Call apply(r, rule) for each rule in one list of a scope. A scope is a block of the snippet, such as a location, and has several lists
+-- of rules. scope.outer is the enclosing block, whose rules run first.
+function _M.for_each_rule(r, scope, list_name, apply)
     if scope then
-        _M.for_each_rule(r, scope.outer, field, apply)
-        for _, rule in ipairs(scope[field] or EMPTY) do
+        _M.for_each_rule(r, scope.outer, list_name, apply)
+        for _, rule in ipairs(scope[list_name] or EMPTY) do
             apply(r, rule)
         end
     end
@@ -84,8 +84,8 @@ function _M.set_input_header(r, rule)
         return
     end
     for _, name in ipairs(matching_names(rule, ngx.req.get_headers, ALSO_LOOKALIKES)) do
-        -- An authentication policy may pass the user's identity to the backend in a header, such as X-User. A client must not forge that
-        -- header, and neither must a snippet. identity_setter returns "policy" for such a header.
+        -- An authentication policy may pass the user's identity to the backend in a header, such as X-User. A snippet must not forge that
+        -- header, so skip it. identity_setter says who sets such a header on this route.
         local is_set_by_policy = identity_setter(r.route, lower(name)) == "policy"
         if not is_set_by_policy then
             set_request_header(r, name, value)
@@ -106,7 +106,7 @@ function _M.set_proxy_header(r, rule)
     -- For some headers, nginx.conf has its own directive `proxy_set_header NAME $variable`, which would overwrite a header that we set
     -- here. rule.variable names that variable, and we set it instead. If the snippet is new, the variable may not exist until nginx has
     -- reloaded, and the rule has no effect until then.
-    local variable_exists = r.get(rule.variable)
+    local variable_exists = r.get(rule.variable) -- nil if nginx does not know the variable
     if variable_exists and meets_request_conditions(r, rule) then
         ngx.var[rule.variable] = value or ""
     end

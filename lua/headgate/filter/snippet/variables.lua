@@ -72,7 +72,8 @@ local BUILT_IN = {
     pass_port = port, pass_server_port = port,
     the_real_ip = template.reader("remote_addr"),
     connection_upgrade = template.reader("headgate_connection"),
-    location_path = function(r) return r.route.steps.rules.path end, -- the Ingress rule's path; steps.rules holds this filter's settings
+    -- The path of the Ingress rule. route.steps holds the settings of the route's filters, and "rules" is the snippet filter's name.
+    location_path = function(r) return r.route.steps.rules.path end,
     proxy_upstream_name = function(r)
         local origin = r.route.made_by
         return origin[NAMESPACE_INDEX] .. "-" .. origin[SERVICE_INDEX] .. "-" .. origin[PORT_INDEX]
@@ -97,7 +98,7 @@ local function auth_response_reader(name)
     local header_name = match(name, "^upstream_http_(.+)")
     if header_name then
         return function(r)
-            local response_headers = r.auth.kept or EMPTY -- the headers of that response that the auth-url filter has kept
+            local response_headers = r.auth.kept or EMPTY -- the auth-url filter keeps only the headers that the snippet reads
             return response_headers[header_name]
         end
     end
@@ -114,18 +115,18 @@ local function auth_response_reader(name)
     return nil
 end
 
--- Evaluate a geo block or a map block. Only a geo block has `networks`, whose values are plain strings. A map block is searched by exact
--- key first, and then by regex. Its key and its values are functions of the request, and so is the default of both kinds; see compile_map
--- below.
+-- Evaluate a geo block or a map block. A geo block has `networks`, and looks up the client IP. A map block looks up its key, first among
+-- the `exact` keys and then with the regexes in `patterns`. compile_map has turned the block's templates into functions, so map.key(r), for
+-- example, expands the key for this request.
 local function evaluate_map(r, map)
     if map.networks then
         return _M.match_client_ip(r, map.networks) or map.default(r)
     end
     local key = map.key(r)
     local state = r.snippet
-    local exact = (map.exact or EMPTY)[lower(key)]
-    if exact then
-        return exact(r)
+    local exact_value = (map.exact or EMPTY)[lower(key)]
+    if exact_value then
+        return exact_value(r)
     end
     local patterns = key ~= "" and map.patterns -- an empty key matches no regex
     for _, row in ipairs(patterns or EMPTY) do
@@ -166,9 +167,8 @@ local function read_nothing() end
 --   tables     its map and geo blocks, by the name of the variable that they define
 --   fromAuth   the templates of its auth_request_set directives, by the name of the variable that they set
 -- @treturn function compile(text, escape), which turns a template such as "${host}/a" into a function of the request
--- @treturn table the readers of the variables that come from request headers, such as $http_origin, by name. compile() adds to this
---   table whenever it meets such a variable. handler.lua calls these readers to save the client's values, before another filter
---   changes the headers.
+-- @treturn table the readers of the variables that come from request headers, such as $http_origin, by name. The table grows with each
+--   call of compile(). handler.lua uses the readers to save the client's values, before another filter changes the headers.
 function _M.compiler(program)
     local maps = program.tables or EMPTY
     local header_readers = {}

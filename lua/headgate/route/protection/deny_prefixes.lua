@@ -3,9 +3,10 @@
 -- loses a conflict, requests for "/admin" match the public route. So that route gets the deny prefix "/admin", and rejects them.
 -- The daemon computes the list (model.Closing in Go, route.closings here).
 --
--- A deny prefix has a `type` and a `path` like a routing rule, so it can also be a regex. Its list `except` holds rules of the same
--- form for the requests that it lets pass, such as "/admin/public". `matcher` reads the current request: matcher.get returns an nginx
--- variable, and matcher.re_find runs a regex.
+-- A deny prefix looks like { type = "prefix", path = "/admin", except = { { type = "prefix", path = "/admin/public" } } }. The rules in
+-- `except` match the requests that it lets pass. Despite the name, the type can also be "regex".
+--
+-- The parameter `matcher` gives access to the current request: matcher.get reads an nginx variable, and matcher.re_find runs a regex.
 local conditions = require "headgate.route.matching.conditions"
 local matches_path = require("headgate.route.matching").covers
 local loose = require "headgate.route.protection.loose"
@@ -17,17 +18,17 @@ local ipairs, tonumber = ipairs, tonumber
 
 local _M = {}
 
--- A backend may interpret a URL differently from nginx, for example by ignoring letter case. Each interpretation is called a "reading",
--- and this one is nginx's. _M.find describes the fields.
+-- A "reading" is one way to interpret a URL. A backend may ignore letter case, for example, and read /Admin as /admin. The empty table
+-- stands for nginx's own reading.
 local DEFAULT_READING = {}
 local STAR, LETTER_U = byte("*"), byte("u")
--- These options make a regex ignore letter case, as Ingress paths require. The regex of a Gateway API route has "(?-i)" to undo that.
+-- These options include "ignore letter case", as the regexes of Ingresses require. A Gateway API regex turns that off with "(?-i)".
 local REGEX_OPTIONS = rewrite.REGEX_OPTIONS
 
 --- Prepare the deny prefixes of a route. Each gets two more fields:
 --   meets_conditions  a function(matcher) that tests the conditions on the method, headers and query; not set if there are none
---   rejecting_route   takes the place of the request's route if the deny prefix matches. Its flag `unavailable` makes it serve nothing.
---                     Its other fields tell diagnostics that the path is protected, and by which object and rule.
+--   rejecting_route   the route that a matching request gets instead of its own. It is `unavailable`, so it rejects every request.
+--                     Its other fields are for diagnostics: they say that the path is protected, and by which object and rule.
 function _M.build(list)
     for _, deny_prefix in ipairs(list) do
         deny_prefix.meets_conditions = conditions.compile(deny_prefix)
@@ -50,7 +51,7 @@ local function matches(matcher, rule, path)
     if rule.type == "regex" then
         local _, err
         found, _, err = matcher.re_find(path, rule.path, REGEX_OPTIONS)
-        matcher.failure = matcher.failure or err
+        matcher.failure = matcher.failure or err -- keep the first error; _M.find then rejects the request
     else
         found = matches_path(rule, path)
     end
@@ -116,7 +117,7 @@ end
 --   the request's hostname, and reading.loose says to ignore letter case and a trailing slash.
 -- @treturn table|nil
 function _M.find(matcher, route, path, reading)
-    -- Clear the header, the query and the regex error that the matcher has kept from its last use.
+    -- The matcher is reused, and caches a header, the parsed query and a regex error. Clear what an earlier request has left there.
     matcher.cached_variable, matcher.query, matcher.failure = false, false, false
     for _, deny_prefix in ipairs(route.closings) do
         if applies(matcher, deny_prefix, path, reading or DEFAULT_READING) or matcher.failure then

@@ -23,14 +23,14 @@ local REFRESHES_PER_TIMEOUT = 16
 --   id               the upstream's ID
 --   ready, draining  two lists of peers: those that take new clients, and those that only keep their bound clients
 --   previous         the affinity that this one replaces, or nil
---   key              builds a request's hash key for the load-balancing algorithm, or nil; only hashed.pick reads it
+--   key              reads a request's hash key, such as a header, if the load-balancing algorithm needs one; otherwise nil
 --   timeout          the idle timeout of a binding, in seconds
 --   get              reads an nginx variable
 --   now              function() returns monotonic seconds
 --   crc32            the hash function
 --   dict             the shared dict for the bindings. It may evict entries.
 --   group            optional; replicates bindings to the other hosts; see group/sender.lua
---   ring             optional; assigns new clients instead of the hash ring of all peers
+--   ring             optional; replaces the consistent hash that assigns new clients. Upstreams in several clusters pass their own.
 -- @treturn table with pick(upstream, ctx, pick_by_algorithm)
 function _M.new(options)
     local previous = options.previous
@@ -66,7 +66,7 @@ end
 local function bind_and_replicate(self, binding_key, peer, now)
     _M.bind(self.dict, binding_key, peer.address, self.ttl, now)
     if self.group then
-        self.group:copy("BINDING", binding_key, peer.address, self.ttl)
+        self.group:copy("BINDING", binding_key, peer.address, self.ttl) -- "BINDING" is the type of the replicated record
     end
 end
 
@@ -82,7 +82,7 @@ end
 -- @tparam table ctx the load balancer's state for this request; ctx.tried holds the peers that have already failed it
 -- @tparam function pick_by_algorithm the upstream's normal load balancing, such as round robin
 function _M:pick(upstream, ctx, pick_by_algorithm)
-    ctx.any = false -- consider only available peers; true would also allow blocked peers, such as ejected ones
+    ctx.any = false -- forbid the ring to pick a peer that is ejected, down or at its concurrency limit
     local client_ip = unmap_ipv4(self.get("binary_remote_addr") or "")
     local now = floor(self.now())
     local binding_key = self.prefix .. client_ip
@@ -99,7 +99,8 @@ function _M:pick(upstream, ctx, pick_by_algorithm)
     -- The client is new, or its peer is unavailable. Pick a peer by the hash of the client IP.
     local peer = self.ring:pick_ready(client_ip, ctx)
     if not peer then
-        -- Fall back to normal load balancing. hashed.pick reads self.key, in case the algorithm needs it, and calls pick_by_algorithm.
+        -- The ring has no available peer, so fall back to normal load balancing. hashed.pick puts the request's hash key (from self.key)
+        -- into ctx, and then calls pick_by_algorithm.
         return hashed.pick(self, upstream, ctx, pick_by_algorithm)
     end
     if not bound_peer then -- otherwise keep the binding, so that the client returns to its peer when that recovers

@@ -1,8 +1,8 @@
 --- The load-balancing algorithm "random". It picks a peer (endpoint) with a probability proportional to its weight. The algorithm keeps no
 -- state, so any number of proxies together spread the load evenly.
--- Slow start ramps up a new peer: its weight is multiplied by peer.share, which rises towards 1. After slow start, peer.share is nil.
--- The algorithms p2c (power of two choices) and ewma (lowest average latency) draw their two candidates with this module, and chash
--- (consistent hashing) uses it for requests without a key.
+--
+-- Other algorithms use this module too. p2c (power of two choices) and ewma (lowest average latency) draw their two candidates with it.
+-- chash (consistent hashing) uses it for requests without a key.
 
 -- eligible(peer, ctx) is false if the peer is ejected, down or at its limit, or has already failed the current request.
 local eligible = require "headgate.upstream.algorithm.eligible"
@@ -14,7 +14,8 @@ local mt = { __index = _M }
 
 -- After drawing an unavailable peer this many times, pick() falls back to scanning all peers.
 local MAX_DRAWS = 4
--- A peer in slow start counts with at least this share. Otherwise all weights could be 0 if all peers have only just started.
+-- Slow start ramps up a new peer: its weight is multiplied by peer.share, which rises towards 1, and is nil afterwards. A share counts as
+-- at least MIN_SHARE. Otherwise all weights could be 0 if all peers have only just started.
 local MIN_SHARE = 0.001
 
 --- Create the algorithm for a list of peers. The unused argument is the previous instance. options.random works like math.random.
@@ -105,12 +106,12 @@ function _M:pick(ctx, excluded)
 end
 
 --- Draw the second candidate for the algorithms p2c and ewma, which then take the less loaded of `first` and this candidate. A peer in slow
--- start is nearly idle, so it would win most comparisons and get too much traffic. Therefore it is sometimes dropped after it has been
--- drawn. For example, with a share of 0.2, it is kept only 20 % of the time, if `first` is not in slow start.
+-- start is nearly idle, so it would win most comparisons and get too much traffic. Therefore such a candidate is sometimes dropped.
 -- @treturn table|nil the second candidate; nil if `first` wins without a comparison
 function _M:challenger(ctx, first)
     local second = self:pick(ctx, first)
-    -- Keep the second peer with the probability second.share / first.share. So it is always kept if `first` has an even smaller share.
+    -- Keep the candidate with the probability second.share / first.share, where a missing share counts as 1. For example, a candidate with
+    -- the share 0.2 is kept 20% of the time against a normal peer, and always against a peer with the share 0.1.
     if second and second.share and self.random() * (first.share or 1) >= second.share then
         return nil
     end

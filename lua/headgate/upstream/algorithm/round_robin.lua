@@ -14,7 +14,8 @@ local mt = { __index = _M }
 
 -- Smooth round robin scans all peers for each request. An upstream with more weighted peers than this uses weighted random instead.
 local MAX_WEIGHTED = 256
--- The defaults of self.random and self.weighted. Instances inherit them through the metatable, which saves memory in the common case.
+-- The defaults of self.random and self.weighted. An instance inherits them through its metatable, and stores only values that differ. That
+-- saves memory, because most instances use the defaults.
 _M.random = math.random
 _M.weighted = false
 
@@ -46,18 +47,18 @@ function _M.new(peers, previous, options)
     end
     local self = {
         peers = peers,
-        -- The index of the last picked peer; 0 makes the first peer the next. In a new upstream it starts at random, so that the workers
-        -- do not all begin with the same peer.
+        -- The index of the last picked peer, or 0 if the first peer is next. Without a previous instance, start at a random place, so that
+        -- the workers do not all begin with the same peer.
         last = previous and resume_position(peers, previous) or options.random(#peers) - 1,
     }
-    if options.random ~= _M.random then -- store it only if it differs from the inherited default
+    if options.random ~= _M.random then
         self.random = options.random
     end
     if weighted then
         local previous_balances = previous and previous.balances or {}
         -- Carry the balances over by address, and scale them to the new weights. If the total weight falls from 100 to 10, a balance of
         -- -50 becomes -5.
-        local scale = 0
+        local scale = 0 -- stays 0 if the previous instance had no balances
         if previous and previous.total then
             scale = total / previous.total
         end

@@ -5,16 +5,16 @@
 -- requests only in place of the ready peers.
 --
 -- `self` is always the runtime state of one upstream in this worker. Through self.registry, it cooperates with the other workers:
---   * Each worker writes its own count into a shared counter, so that a limit of 100 requests applies to all workers together.
---     ejections.key(id, name) builds the key of such a counter, as in "shop/web/80|queue".
---   * A worker publishes an event to tell the others that it has created a retry budget, or has ejected a peer (taken it out of service
---     for a while after failed requests).
+--   * registry.counters are shared counters. Each worker writes its own number of requests in flight into one, and can read the sum.
+--     So a limit of 100 requests applies to all workers together.
+--   * registry.ejections carries events. A worker publishes one when it has created a retry budget, or has ejected a peer (taken it out
+--     of service for a while after failed requests).
 local admission = require "headgate.upstream.admission"
 local budget = require "headgate.upstream.budget"
 local clusters = require "headgate.upstream.runtime.clusters"
 local ejections = require "headgate.upstream.ejections"
 local slow_start = require "headgate.upstream.slow_start"
-local base = require "headgate.upstream.runtime"
+local base = require "headgate.upstream.runtime" -- defines the class of the runtime state, to which this file adds methods
 
 local new_table = require "table.new"
 local ipairs, min, pairs = ipairs, math.min, pairs
@@ -33,8 +33,8 @@ local DEFAULT_FAILURES, DEFAULT_BASE_MS, DEFAULT_MAX_MS = 3, 5000, 300000
 -- The algorithms that need to know the number of requests in flight.
 local LOAD_AWARE_ALGORITHMS = { least_conn = true, p2c = true, ewma = true }
 
--- Fill in the defaults of the pushed ejection settings. The second result is the lowest status that may be a failure. To save time, the log
--- phase can skip responses below it. It is normally 499, but 429 if the settings count 429 as a failure.
+-- Return the pushed ejection settings with their defaults filled in. Also return the lowest status that may be a failure, because the log
+-- phase saves time by skipping responses below it. That status is normally 499, but for example 429 if the settings count 429 as a failure.
 local function read_ejection(pushed)
     local statuses -- the set of statuses that count as failures, or nil
     local lowest_status = CLIENT_CLOSED
@@ -92,8 +92,8 @@ local function get_or_create_peer(self, peer_index, address)
     return peer
 end
 
--- Begin the slow start of a peer that a recent push has added, so that it first gets only a small part of its normal traffic. Every push
--- calls this for every peer, and the comparison of the times keeps a running slow start from beginning again.
+-- Begin the slow start of a recently added peer, so that it first gets only a small part of its normal traffic. Every push calls this for
+-- every peer. For a slow start that is already running, slow_start_at equals added_at, so it does not begin again.
 local function begin_slow_start(self, peer)
     local added_at = slow_start.added_at(self.registry.dict, self.id, peer.address)
     if added_at and added_at > (peer.slow_start_at or 0) then
@@ -151,9 +151,9 @@ local function drop_removed_peers(self, peer_index, pushed_peers)
     return any_in_flight
 end
 
---- Point holder.counter to the shared counter named `key`, and write this worker's count into it. `holder` is the table that is being
--- counted, such as a peer. If the holder had another counter before, this worker's count in that counter is set to 0. So a nil key simply
--- releases the counter.
+--- Give `holder` the shared counter named `key`, and write this worker's count into that counter. The holder is a table that keeps the
+-- counter in its field `counter`, such as a peer. If it had another counter before, this worker's count in the old one is set to 0. So a
+-- nil key just releases the counter.
 local function assign_counter(counters, holder, key, count)
     local counter = key and counters:find(key)
     if counter ~= holder.counter then
@@ -172,7 +172,7 @@ end
 -- add credit too.
 local function connect_budget(self)
     local counters = self.registry.counters
-    local key = ejections.key(self.id, budget.NAME)
+    local key = ejections.key(self.id, budget.NAME) -- such as "shop/web/80|retries"
     local existed = counters:exists(key)
     local counter = counters:find(key) -- creates the counter if it is missing
     if counter then
@@ -201,9 +201,10 @@ function _M.find_counters(self)
         local admitted_key = admission_control.bounded and self.id or nil
         assign_counter(counters, admission_control, admitted_key, admission_control.running)
         -- With a queue, also share its length and its oldest ticket, which is the sequence number of the request that has waited longest.
-        for name, field in pairs({ queue = admission_control.queue.length, ticket = admission_control.queue.oldest }) do
+        -- Each of the two is a table such as { value = 3 }.
+        for name, holder in pairs({ queue = admission_control.queue.length, ticket = admission_control.queue.oldest }) do
             local key = admission_control.queue_size > 0 and ejections.key(self.id, name) or nil
-            assign_counter(counters, field, key, field.value)
+            assign_counter(counters, holder, key, holder.value)
         end
     end
     if self.budget then
@@ -214,7 +215,7 @@ end
 --- Return the retry budget, and create it on first use. Until its first retry, an upstream needs no budget, and only counts its requests.
 function _M.budget_of(self)
     if not self.budget then
-        -- The budget starts with credit for this worker's earlier requests: self.requests is their number since the time self.since.
+        -- The budget starts with credit for this worker's earlier requests. It has sent self.requests of them since the time self.since.
         self.budget = budget.new(self.registry, self.id, self.requests, self.since)
         self.budget:configure(self.pushed_budget)
         connect_budget(self)
@@ -300,10 +301,9 @@ function runtime:update(config)
     local pushed_peers = apply_peers(self, config, peer_index)
     local removed_peers_have_requests = drop_removed_peers(self, peer_index, pushed_peers)
 
-    -- To save memory, self.peer_index is kept only if requests will need it to decrement the counts of their peers.
+    -- self.peer_index takes memory, so it is kept only if requests must look up their peer when they end, to decrement its count.
     local keeps_index = self.counts_per_peer or removed_peers_have_requests
-    -- find_counters needs the index too. If this push has switched counting off, store the index one last time, so that find_counters can
-    -- release the counters of the peers. It is removed again right afterwards.
+    -- One other case needs the index briefly. If this push has switched counting off, find_counters uses it to release the peers' counters.
     if keeps_index or self.has_peer_counters then
         self.peer_index = peer_index
     end
@@ -311,7 +311,7 @@ function runtime:update(config)
     set(self, "peer_index", keeps_index and peer_index or nil)
 
     if config.clusters or self.clusters then
-        clusters.update(self, config.clusters)
+        clusters.update(self, config.clusters) -- the peers are, or were, spread over several Kubernetes clusters
     end
     self:update_blocked() -- decides which peers may be picked
 end

@@ -6,7 +6,7 @@ local consumers = require "headgate.filter.authenticate.apikey.consumers"
 local credentials = require "headgate.pdk.credentials"
 local crypto = require "headgate.pdk.crypto"
 
-local _M = { title = "an API key" }
+local _M = { title = "an API key" } -- for messages such as "an API key was rejected"
 
 local MAX_CACHED = 4096
 -- key_digest returns one of these two values if it cannot compute a digest.
@@ -15,8 +15,8 @@ local DUPLICATE_HEADER = false
 local BEARER = "bearer "
 local SPACE = string.byte(" ")
 
--- key_digest caches its last result, along with the request, header name and header value that produced it. Several configurations of a
--- route may ask for the same digest in turn, and the key is then hashed only once.
+-- key_digest caches its last result, along with the request, header name and header value that produced it. It can be called several times
+-- for one request, for example by two policies, and then hashes the key only once.
 local last_request, last_header, last_value, last_digest
 
 --- Return the SHA-256 digest of the request's API key, or NO_KEY, or DUPLICATE_HEADER.
@@ -51,14 +51,14 @@ end
 
 function _M.new(pdk)
     -- A Secret may hold many keys, so the daemon splits their digests into several "pages", and pushes each page as an object of its own.
-    -- conf.pages lists the names of the pages. page_store:get(name, r.stamp) returns a page in the form that consumers.build has given it.
-    -- r.stamp is the version of the pushed configuration.
+    -- pdk.setting gives access to such objects, and passes each through consumers.build first.
     local page_store = pdk.setting(consumers.build)
     local hooks = {
         -- This method adds no header and ignores the response. So the router may run it while it routes the request, which saves an
         -- internal redirect.
         early = function() return true end,
-        -- Requests with the same key get the same claims table, so the caller may cache values that it derives from that table.
+        -- `remembers` promises that requests with the same key get the same claims table. The caller may then cache what it derives from
+        -- it.
         remembers = true,
     }
     -- cache[conf][digest] holds the claims of a valid key. All entries belong to the configuration version cached_version.
@@ -68,8 +68,8 @@ function _M.new(pdk)
 
     -- Find and cache the claims for a digest, or return nil and a status. The digest's first byte selects the page that may contain it.
     local function load_claims(conf, digest, r)
-        local page_index = digest:byte() % #conf.pages + 1
-        local page = page_store:get(conf.pages[page_index], r.stamp)
+        local page_index = digest:byte() % #conf.pages + 1 -- conf.pages lists the names of the pages
+        local page = page_store:get(conf.pages[page_index], r.stamp) -- r.stamp is the version of the pushed configuration
         if not page then
             return nil, 503 -- this worker cannot load the page
         end
@@ -118,15 +118,15 @@ function _M.new(pdk)
         -- conf.from is the name of the header that carries the API key.
         conf.header_name = conf.from:lower()
         conf.expects_bearer = conf.header_name == "authorization"
-        conf.challenge = conf.expects_bearer and "Bearer" or 'APIKey header="' .. conf.from .. '"'
+        conf.challenge = conf.expects_bearer and "Bearer" or 'APIKey header="' .. conf.from .. '"' -- the value of WWW-Authenticate
 
         local function may_carry_valid_key(r)
             local claims, status = find_claims(conf, r)
             return claims or status == 503 -- while the page is not loaded, any key may be valid
         end
         -- Declaring the header as a credential makes the gateway hide it from the backend. A dedicated header such as X-API-Key is always
-        -- hidden. Authorization may instead carry a token that is meant for the backend, so it is hidden only if may_carry_valid_key
-        -- returns a true value.
+        -- hidden. But Authorization may also carry a token that is meant for the backend. So it gets the function `recognizes`, and is
+        -- hidden only if that function accepts its value.
         credentials.declare_credential(route, conf.header_name, {
             id = policy_conf.policy,
             owner = owner,
