@@ -90,8 +90,7 @@ func (c *Conversion) RequestAppProtocol(from Field, namespace, name string, port
 	}
 }
 
-// Value is one line of a new Secret's data. For example, a key of the Secret that lists users has one Value for each user. A Value has one
-// of three forms:
+// Value is one line of a new Secret's data, such as one user in an htpasswd file. It has one of three forms:
 //   - Secret and Key refer to an entry of an existing Secret. Namespace defaults to that of the new Secret.
 //   - Text is a literal text that is public.
 //   - Hidden is a literal text that is confidential, and is redacted in the report.

@@ -32,8 +32,7 @@ func ExposureOf(services []*Object, pods Field) (Exposure, Field) {
 	external := slices.DeleteFunc(slices.Clone(services), isPrivateService)
 	hasPublicService := slices.ContainsFunc(external, func(s *Object) bool { return !adminService.MatchString(s.Name) })
 	privateIndex := slices.IndexFunc(services, isPrivateService)
-	// The proxy is private if it has a private Service, no public Service for client traffic, and no host port. listensOnNode searches for a
-	// host port recursively, and starts without the name of a field.
+	// The proxy is private if it has a private Service, no public Service for client traffic, and no host port (listensOnNode).
 	if privateIndex >= 0 && !hasPublicService && !listensOnNode(pods, unnamedField) {
 		return Private, services[privateIndex].Get("spec.type")
 	}

@@ -261,8 +261,8 @@ func (c *Conversion) adoptRoute(r *Route) {
 // policiesForWholeRoute returns the policies that all rules have. They are attached to the route, so that they also cover a rule that is
 // added later.
 //
-// The result is empty if some rule gets its policies through its ExtensionRef filters, such as Traefik Middlewares. Such a rule needs no
-// name, but it must keep exactly the policies that replace its filters. So none of them can move to the route.
+// The result is empty if some rule gets its policies through its ExtensionRef filters, such as Traefik Middlewares. That works only while
+// the rule has exactly the policies that replace its filters, so none of them can move to the route.
 func (c *Conversion) policiesForWholeRoute(r *Route) []*Policy {
 	common := r.policiesOf(r.Rules[0])
 	for _, rule := range r.Rules {

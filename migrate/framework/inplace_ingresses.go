@@ -148,7 +148,7 @@ func (p *classPlan) whyNotAdopted() string {
 	// Without --class-address, the class would be served on the addresses that the edge hosts share. That is only safe if the input has no
 	// other gateway, because one of several may be private.
 	usesSharedAddresses := len(p.addresses) == 0
-	isSecondaryGateway := p.gateway.label != "" // Only the first generated Gateway has no suffix in its name.
+	isSecondaryGateway := p.gateway.label != "" // The migration's main Gateway has no label.
 	severalGateways := isSecondaryGateway || len(p.ownInstallations) > 1 || len(p.Products) > 1
 	if usesSharedAddresses && severalGateways {
 		return fmt.Sprintf("the input has several gateways, and one address would publish the routes of a private one; "+

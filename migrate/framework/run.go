@@ -286,8 +286,8 @@ func (r *run) sortManifestsForApply() {
 // after all, so it is reported as not served.
 func (r *run) recordUnconverted(o *Object) {
 	parents := o.Get("spec.parentRefs").Items()
-	// isForeignParent reports whether a parent belongs to another controller. A parent that is not a Gateway is assumed to. So is a Gateway
-	// that is in the input, because the route would have been converted if one of the products owned that Gateway.
+	// isForeignParent reports whether a parent belongs to another controller. That is assumed for any parent that is not a Gateway. It also
+	// holds for a Gateway that is in the input: if one of the products owned it, the route would have been converted.
 	isForeignParent := func(ref Field) bool {
 		kind := cmp.Or(ref.Key("kind").peekText(), "Gateway")
 		namespace := cmp.Or(ref.Key("namespace").peekText(), o.Namespace)
