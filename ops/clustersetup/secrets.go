@@ -14,18 +14,11 @@ import (
 	"headgate/sync/source/rbac"
 )
 
-// `headgate bootstrap` can let the ServiceAccount read all Secrets (--secrets all), or only the Secrets of namespaces that an
-// administrator grants one by one (--secrets granted). This file detects the current mode and switches between the two. In the second
-// mode, the cluster-wide binding for Secrets points to an empty role, NoSecretsRole.
+// `headgate bootstrap` can let the ServiceAccount read all Secrets (--secrets all), or only the Secrets of namespaces that an administrator
+// grants one by one (--secrets granted). This file detects the current mode and switches between the two.
 //
-// These methods of rbac.Account return the names of the roles:
-//   - ReadRole: the ClusterRole for Ingresses and Services, if headgate serves all namespaces.
-//   - SecretsRole: the ClusterRole for Secrets, which is bound either cluster-wide or in each granted namespace.
-//   - NoSecretsRole: a ClusterRole without rules, which exists only with --secrets granted.
-//   - NamespaceRole: the Role in each namespace, if headgate is limited to some namespaces with --namespaces.
-//
-// The type grant, which grantsOf returns, is a binding of one of these roles that `headgate bootstrap` has made. It does not include the
-// bindings by which an administrator grants the Secrets of a single namespace.
+// The mode shows in one ClusterRoleBinding. With --secrets all, it binds SecretsRole, the ClusterRole for reading Secrets. With --secrets
+// granted, it binds NoSecretsRole, a ClusterRole without rules, and the administrator binds SecretsRole in single namespaces.
 
 // clusterObject returns a ClusterRole or a ClusterRoleBinding that has only a name.
 func clusterObject(kind, name string) *unstructured.Unstructured {
@@ -38,18 +31,18 @@ func clusterObject(kind, name string) *unstructured.Unstructured {
 // GrantsSecretsByNamespace reports whether the account is in the mode --secrets granted, as the result of an earlier run. The result is
 // also true if an administrator has merely deleted the binding for all Secrets.
 func (c *Cluster) GrantsSecretsByNamespace(ctx context.Context, account rbac.Account) (bool, error) {
+	// grantsOf returns the bindings that `headgate bootstrap` has made, but not those by which an administrator grants a namespace.
 	grants, err := c.grantsOf(ctx, account)
 	if err != nil || bindsRole(grants, account.SecretsRole()) {
 		return false, err
 	}
-	// The account has no cluster-wide binding for Secrets. That alone does not prove the mode --secrets granted, because the cluster may never
-	// have been prepared for Secrets at all. So look for a ClusterRole that an earlier run has left, which depends on the account's scope:
-	//   - If the account reads all namespaces (ReadRole), look for SecretsRole. That role exists in both modes, so this also covers an
-	//     administrator who has merely deleted its binding.
-	//   - Otherwise look for NoSecretsRole, which exists only with --secrets granted.
+	// The account has no permission to read all Secrets. That alone does not prove the mode --secrets granted, because the cluster may never
+	// have been prepared for Secrets at all. So look for a ClusterRole that only an earlier run can have left. Normally that is NoSecretsRole.
 	markerRole := account.NoSecretsRole()
 	if bindsRole(grants, account.ReadRole()) {
-		markerRole = account.SecretsRole() // a cluster that was prepared with --endpoints-only does not have this role
+		// The account reads the Ingresses and Services of all namespaces. Look for SecretsRole instead, which stays even if an administrator has
+		// deleted its binding. A cluster that was prepared with --endpoints-only does not have this role.
+		markerRole = account.SecretsRole()
 	}
 	role, err := c.get(ctx, clusterObject("ClusterRole", markerRole))
 	return role != nil || bindsRole(grants, account.NoSecretsRole()), err
@@ -80,8 +73,10 @@ func (c *Cluster) prepareSecretsMode(ctx context.Context, plan Plan) error {
 }
 
 // applyClusterBinding applies a ClusterRoleBinding. A switch to --secrets granted must point the binding for Secrets from SecretsRole to
-// NoSecretsRole. A binding's role cannot be changed, so the binding is deleted first. It comes last in the plan, after the roles that grant
-// Secrets by name, so those Secrets stay readable throughout.
+// NoSecretsRole. Kubernetes does not allow changing a binding's role, so the binding is deleted first.
+//
+// The plan also has roles that allow reading certain Secrets by name. They are applied before this binding, so those Secrets stay readable
+// throughout.
 func (c *Cluster) applyClusterBinding(ctx context.Context, binding *unstructured.Unstructured, plan Plan) error {
 	if account := plan.Roles.Account; plan.Roles.GrantedSecrets && binding.GetName() == account.SecretsRole() {
 		removed, err := c.unbind(ctx, account, account.SecretsRole())
@@ -119,8 +114,8 @@ func (c *Cluster) remove(ctx context.Context, o *unstructured.Unstructured) erro
 	return objectError("delete", o, err)
 }
 
-// checkNoLeftoverSecretAccess fails if the plan limits Secrets to grants, but the Roles of an earlier run with --namespaces would still
-// allow them.
+// checkNoLeftoverSecretAccess is for a plan with --secrets granted. An earlier run with --namespaces has created a Role in each namespace
+// (NamespaceRole). The check fails if those Roles would still allow reading Secrets.
 func (c *Cluster) checkNoLeftoverSecretAccess(ctx context.Context, plan Plan) error {
 	if plan.Prune { // --prune removes that permission
 		return nil

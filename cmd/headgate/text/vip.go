@@ -91,7 +91,7 @@ func (p *vipPage) printSummary(s vipclient.Status) {
 		ready = "NOT READY"
 	}
 	p.AddLine("host", "%s: %s: %s%s", s.Host, ready, s.Health, hostNotes(s))
-	if s.Grade.Grade != "" { // The outer Grade is the whole assessment, and the inner one is its rating.
+	if s.Grade.Grade != "" { // s.Grade is the whole assessment, and s.Grade.Grade is its rating, such as "impaired".
 		p.AddLine("grade", "%s%s", s.Grade, ifElse(s.Recovering, "; it had a fault, and waits before it takes VIPs back", ""))
 	}
 }
@@ -126,8 +126,8 @@ func hostNotes(s vipclient.Status) string {
 	if s.Stopping {
 		notes = append(notes, "stopping")
 	}
-	// HasLongLifetime means that the VIP addresses stay in the kernel for a minute after this process has ended. That is not worth a note if
-	// all VIPs are announced by BGP.
+	// HasLongLifetime means that the VIP addresses stay in the kernel for a minute after this process has ended. The note about that is left
+	// out if all VIPs are announced by BGP.
 	usesNoBGP := func(v speaker.VIPStatus) bool { return !v.Mode.BGP() }
 	allUseBGP := len(s.VIPs) > 0 && !slices.ContainsFunc(s.VIPs, usesNoBGP)
 	if s.HasLongLifetime && !allUseBGP {
@@ -167,8 +167,8 @@ func (p *vipPage) printVIP(v speaker.VIPStatus) {
 		// RivalMAC is the MAC address of the other machine that has announced the VIP.
 		p.AddLine("", "%d conflicting announcements while this host owned it, the last by %s", v.Conflicts, v.RivalMAC)
 	}
-	// With BGP, Servers lists the hosts that have connections of the VIP or are about to get some. The first line already names the hosts that
-	// serve the VIP, so print only the hosts in another role.
+	// With BGP, Servers lists the hosts that have connections of the VIP, or are about to get some. The first line of this VIP has already
+	// named those with the role Serving, so print only the others.
 	for _, s := range v.Servers {
 		if s.Role != speaker.Serving {
 			p.AddLine("", "%s is %s", s.Host, s.Role)
@@ -199,18 +199,18 @@ func andMore(n int) string {
 
 // printHosts prints the known members, then the members that have sent no heartbeat yet, and finally unknown senders.
 func (p *vipPage) printHosts(s vipclient.Status) {
-	// s.Members has the hosts whose state is known, and s.Heartbeats has the heartbeat statistics of each host. A host that is only in the
-	// second list has sent nothing yet. To find those hosts, remove each printed member from this map.
-	unprinted := map[string]heartbeat.MemberStatus{}
+	// s.Heartbeats has statistics for every other host, but s.Members has only the hosts that have sent their state. Remove each printed
+	// member from this map, so that it ends up with the hosts that have sent nothing yet.
+	withoutState := map[string]heartbeat.MemberStatus{}
 	for _, d := range s.Heartbeats {
-		unprinted[d.Host] = d
+		withoutState[d.Host] = d
 	}
 	for _, member := range s.Members {
-		p.printMember(member, unprinted[string(member.Host)])
-		delete(unprinted, string(member.Host))
+		p.printMember(member, withoutState[string(member.Host)])
+		delete(withoutState, string(member.Host))
 	}
 	for _, d := range s.Heartbeats {
-		if _, notPrinted := unprinted[d.Host]; notPrinted {
+		if _, isSilent := withoutState[d.Host]; isSilent {
 			p.AddLine("member", "%s at %s: no heartbeat yet", d.Host, d.Address)
 		}
 	}

@@ -22,7 +22,7 @@ type Adopted struct {
 	Addresses []netip.Addr `json:"Addresses"`
 	// Shadow is true while the other controller still serves the Gateway and writes its status. headgate then writes no status for it.
 	Shadow bool `json:"Shadow,omitempty"`
-	// ExposesIngresses is set if the addresses also serve Ingresses, and the administrator may not expect that.
+	// ExposesIngresses is set if clients can also reach the Ingresses at one of the addresses, although their status does not list it.
 	ExposesIngresses bool `json:"ExposesIngresses,omitempty"`
 }
 
@@ -81,7 +81,7 @@ func (r *route) onlyShadowed() bool {
 // or listeners. A policy that targets an unknown section applies to the whole object too, so that renaming a rule or listener does not
 // remove its protection.
 //
-// mappings.Entries are the policy entries of headgate.yaml. RefsForTarget returns the policies of the entries with a matching target.
+// mappings.Entries is the list "policies" of headgate.yaml, in which each entry names a policy and its targets.
 func (l *lookup) configuredPolicies(object claim.Key, sections []string) []claim.PolicyRef {
 	return edgepolicy.RefsForTarget(l.index.foreign.mappings.Entries, func(t claim.Target) bool {
 		if t.Object != object {
@@ -107,15 +107,17 @@ func (r *route) ruleNamesAndIndexes() []string {
 	return names
 }
 
-// replaceForeign replaces the settings of other gateway products (the findings) with the EdgePolicies that headgate.yaml maps them to.
-// It returns the findings that have no mapping, and the policies to attach. The second argument has further names under which
-// headgate.yaml may refer to the object, such as the GatewayClass of a Gateway.
+// replaceForeign looks up the EdgePolicies that replace the settings of other gateway products (the findings). For example, headgate.yaml
+// may map the Traefik Middleware shop/vpn to the EdgePolicy shop/office. It returns the findings that have no such mapping, and the
+// policies to attach.
+//
+// aliases has further names under which headgate.yaml may refer to the object, such as the GatewayClass of a Gateway.
 func (l *lookup) replaceForeign(findings []foreign.Finding, aliases foreign.TargetAliases) ([]foreign.Finding, []claim.PolicyRef) {
 	if len(findings) == 0 {
 		return nil, nil
 	}
 	// Translate this object again whenever an object of another product changes.
-	l.dependOn(foreignObjects, snapshot.Key{})
+	l.dependOn(queryForeignObjects, snapshot.Key{})
 	return foreign.Mapper{Mappings: l.index.foreign.mappings, Objects: l.index.foreign.objects}.Replace(findings, aliases)
 }
 

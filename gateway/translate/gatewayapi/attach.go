@@ -16,8 +16,7 @@ import (
 // This file decides which listeners serve a route. For example, an HTTPRoute for "shop.example.org" that names a Gateway in parentRefs
 // attaches to that Gateway's listener for "*.example.org", provided that the listener allows the route's kind and namespace.
 //
-// A fault is an error in one field of the route, together with the reason for its status condition. The reader is the translator for
-// all Gateway API objects.
+// A fault is an error in one field of the route, together with the reason for its status condition.
 
 // Size limits for one route. The limits of the CRDs alone would allow a route to expand to 67 million paths.
 const (
@@ -37,8 +36,8 @@ type binding struct {
 	// matched lists the listeners that accept the route. If there are none, matchFault says why.
 	matched    []attachment
 	matchFault *fault
-	// attached lists the listeners that finally serve the route. A later step fills it in from matched, once the rules are translated and
-	// their size is known. If attached is empty, attachFault says why.
+	// attached lists the listeners that finally serve the route. It is set once the rules are translated, and equals matched unless the route
+	// then has more than maxRoutePaths paths. If attached is empty, attachFault says why.
 	attached    []attachment
 	attachFault *fault
 	ruleFaults  // the errors in the route's rules, as translated for this Gateway
@@ -177,8 +176,10 @@ func (r *reader) parentOf(rt *route, field string, ref gatewayv1.ParentReference
 }
 
 // matchListeners returns the listeners of a parent that accept the route. A listener must pass four checks, in this order: section and
-// port, route kind, namespace, and host name. If no listener passes all four, the fault describes the check at which the listener that got
-// furthest has failed.
+// port, route kind, namespace, and host name.
+//
+// If no listener passes all four, the fault describes the nearest miss. For example, if one listener fails on the route kind and another
+// only on the host name, the fault is about the host name.
 func (r *route) matchListeners(b *binding, p *parent, names []model.HostName) ([]attachment, *fault) {
 	var matched []attachment
 	// Each flag records that at least one listener has passed that check.

@@ -16,9 +16,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// This file translates BackendTLSPolicies. A lookup gives access to other Kubernetes objects. A routeContext is a lookup that also knows
-// the route and the Gateway that are being translated. A fault is an error in one field, and is reported both as a status condition and as
-// a problem.
+// This file translates BackendTLSPolicies. A fault is an error in one field, and is reported both as a status condition and as a problem.
 
 // The limits that the BackendTLSPolicy CRD sets.
 const (
@@ -49,11 +47,12 @@ type tlsWithClientCertificate struct {
 	tls    *model.BackendTLS
 }
 
-// backendTLS returns the TLS settings for a backend, or nil if no BackendTLSPolicy applies.
-// A non-empty whyInvalid says why the policy cannot be enforced. The backend must then get no requests.
+// backendTLS returns the TLS settings for a backend, or nil if no BackendTLSPolicy applies. A non-empty whyInvalid says why the policy
+// cannot be enforced. The backend must then get no requests. ctx holds the route and the Gateway that are being translated, and looks up
+// other objects.
 func backendTLS(ctx *routeContext, backend claim.Backend, port *snapshot.ServicePort) (_ *model.BackendTLS, whyInvalid string) {
 	service := snapshot.Key{Namespace: backend.Namespace, Name: backend.Service}
-	// If the Service is an ExternalName that points to another Service (an alias), this also finds the policy of that other Service.
+	// An ExternalName Service can be an alias for another Service. The policy of that other Service then counts too.
 	policy := ctx.policyBehindAliases(service, port)
 	if policy == nil {
 		// A policy may target this Service from another namespace, which is not supported. Its author expects TLS, so fail instead of sending

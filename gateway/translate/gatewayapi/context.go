@@ -29,11 +29,13 @@ type routeContext struct {
 	filtersByField map[string]*claim.Filters
 	// dependsOnGatewayNamespace is set once the result depends on the namespace of the Gateway.
 	dependsOnGatewayNamespace bool
-	// foreign lists the settings of other gateway products that apply to the route, and that headgate does not enforce.
+	// foreign lists the route's settings for other gateway products, such as a SecurityPolicy of Envoy Gateway. headgate does not enforce
+	// them, so the route normally fails closed if one restricts access.
+	foreign []foreign.Finding
 	// ignoresForeign is true if an annotation of the route asks to serve it in spite of those settings.
-	foreign        []foreign.Finding
 	ignoresForeign bool
-	replaces       string // the value of the route's annotation that lists the foreign policies for which it has a headgate replacement
+	// replacedPolicies is the value of another annotation. It lists foreign policies, each as "Kind/name", that the user has replaced.
+	replacedPolicies string
 	// sections are the name and the index of the rule that is being translated, as in ["admin", "2"]. headgate.yaml can attach a
 	// policy to the rule by either of them.
 	sections []string

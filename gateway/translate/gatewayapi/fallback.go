@@ -51,8 +51,8 @@ func DescribeServedRules(o snapshot.Object) string {
 // so it cannot keep using something that has been revoked since, such as a ReferenceGrant.
 func (r *reader) chooseRules(rt *route, newest *claim.Claim, paths []claim.Path) *claim.Claim {
 	key := rt.key()
-	// rt.bindings has one entry for each parent of the route. Each entry has the errors of the rules, so read them from the first. Only an
-	// invalid rule (binding.invalid) causes a fallback. A broken reference, such as a missing Service (binding.unresolved), does not.
+	// Only an invalid rule causes a fallback. A broken reference, such as a missing Service, does not. The route has one binding for each of
+	// its parents, and each binding records both kinds of error, so read them from the first.
 	brokenReference := rt.bindings[0].unresolved
 	regexFaults, regexProblems := r.validateRegexes(rt, newest, paths)
 	faults := slices.Concat(rt.bindings[0].invalid, regexFaults)
@@ -62,8 +62,8 @@ func (r *reader) chooseRules(rt *route, newest *claim.Claim, paths []claim.Path)
 		return newest
 	}
 	lastValid := r.history.lastValid[key]
-	// lastValid does not count as an earlier version in two cases. It may be this very version, which has since turned out to be invalid. Or
-	// it has another UID, which means that the route was deleted and recreated.
+	// lastValid cannot serve as a fallback in two cases. It may be the current version itself, which has since turned out to be invalid. Or it
+	// may have another UID, which means that the route was deleted and created again.
 	hasEarlierVersion := lastValid != nil && lastValid != rt.object && lastValid.Metadata().UID == rt.meta.UID
 	// The Gateway API demands that a TCP, UDP or TLS route without backends rejects connections, so it must not fall back.
 	isStreamWithoutBackends := rt.isStreamRoute() && lacksBackends(rt.backends)
@@ -134,7 +134,7 @@ func (r *reader) validateRegexes(rt *route, c *claim.Claim, paths []claim.Path) 
 				rejected = append(rejected, c.Problem(field, problem.InvalidRegex, why))
 			} else {
 				c.UnvalidatedRegexes = append(c.UnvalidatedRegexes, pattern)
-				rt.lookup.dependOn(regexVerdicts, snapshot.Key{}) // Translate the route again when new validation results arrive.
+				rt.lookup.dependOn(queryRegexVerdicts, snapshot.Key{}) // Translate the route again when new validation results arrive.
 			}
 			faults = append(faults, newFault(field, gatewayv1.RouteReasonUnsupportedValue, why))
 		}
@@ -145,11 +145,10 @@ func (r *reader) validateRegexes(rt *route, c *claim.Claim, paths []claim.Path) 
 // UseRegexVerdicts sets the function that looks up the proxy's validation results, and re-evaluates the routes that wait for one.
 func (r *reader) UseRegexVerdicts(verdict claim.RegexVerdict) {
 	r.regexVerdict = verdict
-	r.markChanged(regexVerdicts, snapshot.Key{}) // The key is empty, because all results together count as one dependency.
+	r.markChanged(queryRegexVerdicts, snapshot.Key{}) // The key is empty, because all results together count as one dependency.
 }
 
-// The remaining methods preserve the history across a restart (Keep and Restore), and when a new reader replaces this one (Inherit). The
-// reader is the object that translates all Gateway API objects. Its method Read translates those that have changed or are stale.
+// The remaining methods preserve the history across a restart (Keep and Restore), and when a new reader replaces this one (Inherit).
 
 // Keep exports the last valid versions of currently invalid routes, so that they survive a restart.
 func (r *reader) Keep(_ []*claim.Claim, into *snapshot.Kept) {
@@ -170,7 +169,7 @@ func (r *reader) Keep(_ []*claim.Claim, into *snapshot.Kept) {
 	}
 }
 
-// Restore imports the route versions that Keep has exported. It returns no claims, because the next Read translates the routes.
+// Restore imports the route versions that Keep has exported. It returns no claims, because the next call of Read translates the routes.
 func (r *reader) Restore(kept snapshot.Kept) []*claim.Claim {
 	rememberAll(r, kept.HTTPRoutes)
 	rememberAll(r, kept.GRPCRoutes)

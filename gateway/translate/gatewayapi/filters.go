@@ -113,8 +113,8 @@ func (c *routeContext) readFilter(r *filter.Rule, f gatewayv1.HTTPRouteFilter) {
 	case kind != nil:
 		kind.GatewayAPI.Read(r, &f)
 	case f.Type == gatewayv1.HTTPRouteFilterExtensionRef:
-		// filter.Reads wraps readExtension in the same kind of reader that the other filter types have. That reader checks that f.ExtensionRef is
-		// set, and passes it to readExtension.
+		// filter.Reads builds a reader like those of the other filter types. It checks that f.ExtensionRef is set, and then passes it to
+		// readExtension.
 		extensionReader := filter.Reads(f.Type, c.readExtension)
 		extensionReader.Read(r, &f)
 	default:
@@ -173,14 +173,13 @@ func mergeFilters(first, second *claim.Filters) *claim.Filters {
 	} else if first == noFilters {
 		return second
 	}
-	// Invalid is the reason why requests fail, Bytes estimates the memory in the proxy, and Callees are the backends that the filters call.
 	merged := *first
-	merged.Invalid = cmp.Or(first.Invalid, second.Invalid)
-	merged.Bytes = first.Bytes + second.Bytes
+	merged.Invalid = cmp.Or(first.Invalid, second.Invalid) // the reason why requests fail, or ""
+	merged.Bytes = first.Bytes + second.Bytes              // the estimated memory in the proxy
 	merged.List = slices.Clone(first.List)
-	merged.Callees = slices.Concat(first.Callees, second.Callees)
+	merged.Callees = slices.Concat(first.Callees, second.Callees) // the backends that filters call, such as a mirror
 	merged.Policies = slices.Concat(first.Policies, second.Policies)
-	// If a rewrite comes before a filter that calls a backend, such as a mirror, that call stores its own copy of the rewrite.
+	// A mirror after a rewrite must send the rewritten request, so each such callee stores its own copy of the rewrite. Count that memory.
 	if rewriteFilter, found := model.FilterOf[rewrite.Filter](first.List); found && len(second.Callees) > 0 {
 		merged.Bytes += len(second.Callees) * filter.Size(rewriteFilter)
 	}

@@ -21,16 +21,14 @@ const maxForeignProblems = 16
 // Each setting is a foreign.Finding. headgate does not enforce them. So if one restricts access, the affected routes are closed
 // (they reject all requests) until the user replaces the setting or accepts the risk. For example, an Envoy Gateway SecurityPolicy
 // that requires a JWT closes the HTTPRoute that it targets.
-//
-// A finding's Section names the listener or rule that it affects, and "" stands for the whole object. A claim is the translated form
-// of an object, and carries its problems.
 type foreignIndex struct {
 	annotationReader *foreign.Reader
 	acceptsAllRisks  bool // the administrator has chosen to serve all objects in spite of foreign access control
 	// policies maps the namespace and name of a target to the foreign policies for it. A target with a label selector has an empty name.
 	policies relation[snapshot.Key, *snapshot.ForeignPolicy]
 	mappings foreign.Mappings // the replacements that headgate.yaml defines
-	// objects is nil unless headgate serves objects that were written for another controller.
+	// objects holds the other products' objects that those replacements can name, such as Traefik Middlewares. It is nil unless headgate
+	// serves objects that were written for another controller.
 	objects *foreign.Objects
 }
 
@@ -42,27 +40,27 @@ func (index *index) updateForeignObjects(s *snapshot.Snapshot) {
 	var changed bool
 	index.foreign.objects, changed = index.foreign.objects.Update(s)
 	if changed {
-		index.markChanged(foreignObjects, snapshot.Key{}) // Every object that has read this index is translated again.
+		index.markChanged(queryForeignObjects, snapshot.Key{}) // Every object that has read this index is translated again.
 	}
 }
 
-// updateForeignPolicies updates the index from the previous and the new policies, both by kind. Objects in the namespace of a
-// changed policy are translated again.
-func (index *index) updateForeignPolicies(last, next map[string][]*snapshot.ForeignPolicy) {
-	update := func(key snapshot.Key, old, next *snapshot.ForeignPolicy) {
+// updateForeignPolicies compares the previous and the current foreign policies, both by kind, and updates the index. Objects in the
+// namespace of a changed policy are translated again.
+func (index *index) updateForeignPolicies(previous, current map[string][]*snapshot.ForeignPolicy) {
+	update := func(key snapshot.Key, old, current *snapshot.ForeignPolicy) {
 		for _, target := range foreignTargets(old) {
 			index.foreign.policies.remove(target, old)
 		}
-		for _, target := range foreignTargets(next) {
-			index.foreign.policies.add(target, next)
+		for _, target := range foreignTargets(current) {
+			index.foreign.policies.add(target, current)
 		}
-		index.markChanged(foreignPoliciesInNamespace, snapshot.Key{Name: key.Namespace})
+		index.markChanged(queryForeignPolicies, snapshot.Key{Name: key.Namespace})
 	}
-	for kind, list := range next {
-		eachChange(last[kind], list, update)
+	for kind, list := range current {
+		eachChange(previous[kind], list, update)
 	}
-	for kind, list := range last {
-		if _, stays := next[kind]; !stays {
+	for kind, list := range previous {
+		if _, stays := current[kind]; !stays {
 			eachChange(list, nil, update) // All policies of this kind have disappeared.
 		}
 	}
@@ -78,11 +76,13 @@ func foreignTargets(p *snapshot.ForeignPolicy) (keys []snapshot.Key) {
 	return keys
 }
 
-// foreignPolicies returns a finding for each foreign policy that targets the given kind and name, or that selects the labels.
-// The target is usually the affected object itself, but a Gateway is also affected by the policies for its GatewayClass.
+// foreignPolicies returns a finding for each foreign policy that targets the given kind and name, or that selects the labels. The target is
+// usually the affected object itself, but a Gateway is also affected by the policies for its GatewayClass. A finding's Section names the
+// listener or rule that it affects, and "" stands for the whole object.
+//
 // Only policies in the object's own namespace count. Otherwise any tenant could close another tenant's routes.
 func (l *lookup) foreignPolicies(affected claim.Key, kind, name string, labels map[string]string) (findings []foreign.Finding) {
-	l.dependOn(foreignPoliciesInNamespace, snapshot.Key{Name: affected.Namespace}) // Translate the object again when they change.
+	l.dependOn(queryForeignPolicies, snapshot.Key{Name: affected.Namespace}) // Translate the object again when they change.
 	// Look at the targets that name the object, and then at the targets with a label selector, which have no name.
 	for _, targetName := range []string{name, ""} {
 		for p := range l.index.foreign.policies[snapshot.Key{Namespace: affected.Namespace, Name: targetName}] {
@@ -103,9 +103,11 @@ func (l *lookup) foreignPolicies(affected claim.Key, kind, name string, labels m
 	return findings
 }
 
-// collectForeignFindings returns the foreign settings of the affected object that still matter. It starts with the given findings, and adds
-// the foreign policies that target the object. It then removes the findings that the object's annotations or headgate.yaml replace. The
-// remaining findings are marked as accepted if the user accepts the risk. The caller must attach the returned replacement policies.
+// collectForeignFindings returns the foreign settings of the affected object that still matter, and the EdgePolicies that the caller must
+// attach in place of the others. It takes three steps:
+//  1. To the given findings, add the foreign policies that target the object.
+//  2. Remove the findings that are replaced, according to the object's annotation or to headgate.yaml.
+//  3. If the user accepts the risk, mark the remaining findings, so that they close nothing.
 //
 // metadata holds the object's labels and annotations. For a Gateway, class is its GatewayClass, whose replacements apply too. For other
 // objects, class is the zero value.
@@ -126,7 +128,7 @@ func (l *lookup) collectForeignFindings(
 	return findings, replacements
 }
 
-// reportForeign adds the findings to an object's problems. If field is "", each problem names its finding's own field.
+// reportForeign adds the findings to the problems of c, the translated object. If field is "", each problem names its finding's own field.
 func reportForeign(c *claim.Claim, findings []foreign.Finding, field string) {
 	for _, f := range findings[:min(len(findings), maxForeignProblems)] {
 		c.Problems = append(c.Problems, f.Problem(c, cmp.Or(field, f.Field)))
@@ -137,8 +139,8 @@ func reportForeign(c *claim.Claim, findings []foreign.Finding, field string) {
 func (g *gateway) readForeign(l *lookup) {
 	obj := g.gatewayObject
 	findInAnnotations := l.index.foreign.annotationReader.Read
-	// collectForeignFindings finds the policies that target the Gateway. First gather the findings from the three other sources: the
-	// annotations in spec.infrastructure, the policies for the GatewayClass, and the Gateway's own annotations.
+	// A Gateway can have foreign settings in four places: the annotations in spec.infrastructure, the policies for its GatewayClass, its own
+	// annotations, and the policies that target it. collectForeignFindings adds the last of these.
 	infrastructureFindings := findInAnnotations(g.key(), infrastructureOf(obj).Annotations)
 	// The reader assumes that annotations are in metadata, so correct the field paths.
 	for i := range infrastructureFindings {
@@ -162,7 +164,7 @@ func (g *gateway) readForeign(l *lookup) {
 		for _, lis := range p.listeners {
 			onListener := foreign.FirstFailClosed(memberFindings, string(lis.spec.Name))
 			onWholeGateway := foreign.FirstFailClosed(gatewayFindings, "")
-			lis.closedByForeignSetting = cmp.Or(onListener, onWholeGateway)
+			lis.foreignAccessRule = cmp.Or(onListener, onWholeGateway)
 		}
 		// Drop the findings for listeners that do not exist. warnIfListenerMissing adds a warning for each of them instead.
 		effective := slices.DeleteFunc(slices.Clone(memberFindings), p.warnIfListenerMissing)
@@ -231,9 +233,8 @@ func mergeStringMaps(base, overrides map[string]string) map[string]string {
 	return both
 }
 
-// foreignOnRules returns the foreign settings that affect the route's rules. It also returns the EdgePolicies that headgate.yaml attaches
-// in place of other foreign settings. The labels and annotations come from r. The argument version, which may be another version of the
-// same route, supplies only the rule names.
+// foreignOnRules returns the foreign settings that affect the route's rules, and the EdgePolicies that headgate.yaml attaches as
+// replacements. version is the version of the route whose rules are served, which may be older than r. Only its rule names are used.
 //
 // A foreign policy that names an unknown rule applies to all rules, because the name may be mistyped, and because older CRDs drop rule
 // names.
@@ -286,7 +287,7 @@ func (c *routeContext) whyForeignSettingClosesBackend(field string, backend clai
 	findings, _ := c.collectForeignFindings(keyOf(kindService, key), claim.Key{}, metadata, foreign.OfService(service))
 	// The route's own annotations can declare a finding as replaced, or accept the risk, but only for a Service in the route's namespace.
 	if key.Namespace == c.meta.Namespace {
-		findings = foreign.RemoveReplaced(findings, c.replaces)
+		findings = foreign.RemoveReplaced(findings, c.replacedPolicies)
 		if c.ignoresForeign {
 			foreign.AcceptRisk(findings)
 		}
@@ -309,11 +310,11 @@ func failClosedFilters(filters *claim.Filters, why string) *claim.Filters {
 
 // pathsOn returns the paths of a route for one listener. If a foreign setting closes the listener, they reject all requests.
 func pathsOn(l *listener, paths []claim.Path) []claim.Path {
-	if l.closedByForeignSetting == nil {
+	if l.foreignAccessRule == nil {
 		return paths
 	}
 	paths = slices.Clone(paths)
-	why := l.closedByForeignSetting.Why()
+	why := l.foreignAccessRule.Why()
 	for i := range paths {
 		paths[i].Filters = failClosedFilters(paths[i].Filters, why)
 	}
@@ -338,7 +339,7 @@ func failClosedBackends(backends []claim.StreamBackend, why string) []claim.Stre
 func (b *binding) reportClosedListeners(c *claim.Claim) {
 	var lastReported *foreign.Finding
 	for _, a := range b.attached {
-		f := a.listener.closedByForeignSetting
+		f := a.listener.foreignAccessRule
 		if f == nil {
 			continue
 		}

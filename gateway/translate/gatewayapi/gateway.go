@@ -14,23 +14,20 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// This file translates Gateways and their ListenerSets into claims, the kind-independent form that the rest of headgate uses. A fault is
-// an error in such an object, which appears in its status.
-//
-// The reader is the object that translates all Gateway API objects. It works incrementally, and translates only "stale" objects, which have
-// changed or depend on an object that has. markChanged makes the dependents of an object stale. For example, a new listener makes the
-// routes of its Gateway stale. The sets in r.statuses list the objects whose status must be computed again.
+// This file translates Gateways and their ListenerSets into claims, the kind-independent form that the rest of headgate uses. A fault is an
+// error in such an object, which appears in its status.
 
 // parent is an object that routes attach to: a Gateway that headgate serves, or a ListenerSet of such a Gateway.
 type parent struct {
 	claim         *claim.Claim      // the translated object, with its problems
 	gatewayObject *snapshot.Gateway // the Gateway itself, or the Gateway of the ListenerSet
 	controller    gatewayv1.GatewayController
-	// refused says why the object as a whole is not accepted, or is nil. A refused ListenerSet has no listeners here. A refused Gateway may
-	// still be served; see decideAcceptance.
+	// refused says why the object as a whole is not accepted, or is nil. A refused ListenerSet has no listeners here. A refused Gateway that
+	// was already in service keeps serving, so that an invalid edit does not take it down.
 	refused   *fault
 	listeners []*listener
-	// replacementPolicies are the policies that headgate.yaml attaches in place of annotations for other gateway products.
+	// replacementPolicies are EdgePolicies from headgate.yaml. Each stands in for a setting that this object has for another gateway product,
+	// such as a SecurityPolicy of Envoy Gateway.
 	replacementPolicies []claim.PolicyRef
 }
 
@@ -45,13 +42,13 @@ func (p *parent) sameForRoutes(other *parent) bool {
 	if !reflect.DeepEqual(p.gatewayObject.Spec.TLS, other.gatewayObject.Spec.TLS) {
 		return false
 	}
-	// If the manifest of a Gateway has a mistake, gatewayObject is its last good version, and newestOf returns the faulty one. The TLS
-	// settings of that version also affect the routes, because they say which hosts must fail closed.
+	// If an edit of the Gateway's manifest has a mistake, gatewayObject is the last good version, and newestOf returns the edited one. The
+	// edited TLS settings affect the routes too: if they add client certificates, for example, some hosts must fail closed.
 	if !reflect.DeepEqual(newestOf(p.gatewayObject).Spec.TLS, newestOf(other.gatewayObject).Spec.TLS) {
 		return false
 	}
 	return slices.EqualFunc(p.listeners, other.listeners, func(a, b *listener) bool {
-		return reflect.DeepEqual(a.spec, b.spec) && reflect.DeepEqual(a.closedByForeignSetting, b.closedByForeignSetting) &&
+		return reflect.DeepEqual(a.spec, b.spec) && reflect.DeepEqual(a.foreignAccessRule, b.foreignAccessRule) &&
 			slices.Equal(a.policies, b.policies)
 	})
 }
@@ -68,7 +65,8 @@ type gateway struct {
 	clientValidations  map[gatewayv1.PortNumber]*clientValidation // the client certificate validation of each port
 }
 
-// readGateways translates all Gateways that have changed, and marks the affected routes for translation.
+// readGateways translates the stale Gateways, which are those that have changed or depend on an object that has. It then makes the affected
+// routes stale, for example the routes of a Gateway with a new listener.
 func (r *reader) readGateways() {
 	staleGateways := r.stale.take(KindGateway)
 	if len(staleGateways) == 0 {
@@ -85,7 +83,7 @@ func (r *reader) readGateways() {
 			}
 		}
 		delete(r.gateways, key)
-		r.statuses.staleGateways[key] = struct{}{}
+		r.statuses.staleGateways[key] = struct{}{} // The Gateway's status must be computed again.
 	}
 	for key := range staleGateways {
 		g, warning := r.readGateway(key)
@@ -99,7 +97,7 @@ func (r *reader) readGateways() {
 			r.parents[p.key()] = p
 			r.publish(p.key(), p.claim) // Hand the translation to the next stage.
 			if !p.sameForRoutes(oldParents[p.key()]) {
-				r.markChanged(p.claim.Kind, p.claim.Meta.Key)
+				r.markChanged(p.claim.Kind, p.claim.Meta.Key) // makes the routes that reference this parent stale
 			}
 			delete(oldParents, p.key())
 		}
@@ -130,7 +128,7 @@ func (r *reader) updateDefaultGateways() {
 	slices.SortFunc(defaults, func(a, b snapshot.Key) int { return byAge(r.gateways[a].claim.Meta, r.gateways[b].claim.Meta) })
 	if !slices.Equal(defaults, r.defaultGateways) {
 		r.defaultGateways = defaults
-		r.markChanged(defaultGateways, snapshot.Key{}) // The constant names the list as a dependency of routes. It needs no key.
+		r.markChanged(defaultGateways, snapshot.Key{}) // makes the routes that use default Gateways stale
 	}
 }
 
@@ -167,20 +165,20 @@ func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim
 	g.decideAcceptance(class, adopted)
 	_, g.clientCertFault = objects.checkClientCertificate(obj)
 	addProblems(gatewayClaim, g.clientCertFault)
-	// Translate all listeners. If obj is the last good version of a faulty manifest that allows fewer namespaces, apply that restriction too.
+	// Translate all listeners. If a broken edit of the Gateway allows routes from fewer namespaces, that restriction applies already.
 	g.readListeners(objects, g.parent, listenersWithNewestRestrictions(obj))
 	g.readListenerSets(objects)
 	g.readForeign(objects) // access control that was written for other gateway products
 	g.attachListenerPolicies(objects)
 	g.resolveListenerConflicts()
 	g.markOverlappingTLSHosts()
-	// Collect the problems and the listeners. lis.translated is nil if the listener conflicts, or has an invalid name, protocol, port or host
-	// name.
+	// Collect the problems, and the listeners to serve. lis.translated is nil if the listener conflicts with another one, or has an invalid
+	// name, protocol, port or host name.
 	for _, p := range g.members {
 		addProblems(p.claim, p.refused)
 		for _, lis := range p.listeners {
 			addProblems(p.claim, lis.refused, lis.conflict)
-			if gatewayClaim.Gateway != nil && lis.translated != nil { // gatewayClaim.Gateway is nil if the Gateway is not accepted.
+			if gatewayClaim.Gateway != nil && lis.translated != nil { // gatewayClaim.Gateway is nil if the Gateway is not served.
 				gatewayClaim.Gateway.Listeners = append(gatewayClaim.Gateway.Listeners, *lis.translated)
 			}
 		}

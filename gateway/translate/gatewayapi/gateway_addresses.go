@@ -79,7 +79,7 @@ func (g *gateway) readAddresses() (addresses *claim.Addresses, addressFault *fau
 	for i, a := range obj.Spec.Addresses {
 		request := parseAddressRequest(fmt.Sprintf("spec.addresses[%d]", i), a)
 		g.requestedAddresses = append(g.requestedAddresses, request)
-		// The caller reports the returned fault. Any further fault is added to the Gateway's problems here.
+		// Only the first fault is returned, and the caller reports it. So report any further fault here.
 		if addressFault == nil {
 			addressFault = request.fault
 		} else {
@@ -147,14 +147,14 @@ func (g *gateway) whyAddressNotGranted(request addressRequest, placement *claim.
 	if request.fault != nil {
 		return request.fault.message
 	}
-	if g.claim.Gateway == nil { // The translation of a rejected Gateway lacks this part.
+	if g.claim.Gateway == nil { // This field is set only for a Gateway that is served.
 		return "the Gateway is not accepted"
 	}
 	isDNSName := request.dnsName != "" // needs no allocation
 	if isDNSName || slices.Contains(placement.Addresses, request.ip) {
 		return ""
 	}
-	// A request for any free address gets here too. It was granted if the allocation has no error.
+	// The entry asks for an IP address that the Gateway did not get, or for any free address. In the second case, the error may be "".
 	return placement.AddressError
 }
 
@@ -177,7 +177,7 @@ func (g *gateway) statusAddresses(placement *claim.Placement) []gatewayv1.Gatewa
 // placement is the result of the address allocation.
 func (g *gateway) addressFault(placement *claim.Placement) *fault {
 	switch {
-	case g.claim.Gateway == nil: // The translation of a rejected Gateway lacks this part.
+	case g.claim.Gateway == nil: // This field is set only for a Gateway that is served.
 		return newFault("", gatewayv1.GatewayReasonInvalid, "the Gateway is not accepted")
 	case placement.AddressError != "" && len(g.claim.Addresses.Wanted) > 0:
 		return newFault("spec.addresses", gatewayv1.GatewayReasonAddressNotUsable, placement.AddressError)

@@ -88,9 +88,9 @@ func (index *index) applySnapshot(s *snapshot.Snapshot) {
 	eachChange(previous.BackendTLSPolicies, s.BackendTLSPolicies, index.updateBackendTLSPolicy)
 	index.updateForeignPolicies(previous.ForeignPolicies, s.ForeignPolicies)
 	index.updateForeignObjects(s)
-	// If no translation has any dependencies, Gateway API is not in use, so skip the comparisons below. Without them, keyPairErrors would not
-	// notice changed Secrets, so empty that cache.
-	if len(index.dependenciesByReader) == 0 {
+	// If nothing has any dependencies, Gateway API is not in use, so skip the comparisons below. They would also remove changed Secrets from
+	// keyPairErrors, so that cache must be emptied instead.
+	if len(index.dependenciesOf) == 0 {
 		clear(index.keyPairErrors)
 		return
 	}
@@ -105,8 +105,7 @@ func (index *index) applySnapshot(s *snapshot.Snapshot) {
 	eachChange(previous.Secrets, s.Secrets, func(key snapshot.Key, old, next *snapshot.Secret) {
 		delete(index.keyPairErrors, key)
 		index.markChanged(kindSecret, key)
-		// A translation that only uses a Secret if it is already loaded depends on this query instead. A dependency on kindSecret would make the
-		// daemon fetch the Secret.
+		// queryLoadedSecret is a second way to depend on a Secret. Unlike kindSecret, it does not make the daemon fetch the Secret.
 		index.markChanged(queryLoadedSecret, key)
 		addedOrRemoved := old == nil || next == nil
 		if key.Namespace == claim.IssuedNamespace && addedOrRemoved { // This namespace holds the ACME certificates.

@@ -24,23 +24,22 @@ const (
 
 // listener is one entry of spec.listeners of a Gateway or ListenerSet.
 type listener struct {
-	// The translation of routes may read only this first group of fields, because only a change of these makes the routes be translated again.
-	// After any other change, such as a new certificate, the routes keep pointing to the previous listener struct, whose other fields are
-	// outdated.
+	// The translation of routes may read only this first group of fields. Routes are translated again only if one of them changes. After any
+	// other change, such as a new certificate, a route still points to the old listener struct, and would read outdated values.
 	id                model.ListenerID
 	spec              gatewayv1.Listener
 	host              model.HostName
 	allowedKinds      []string // the route kinds that may attach
 	allowedNamespaces namespaceFilter
-	// closedByForeignSetting is an access rule for another gateway product, or nil. headgate cannot enforce it, so the
-	// listener's routes fail closed.
-	closedByForeignSetting *foreign.Finding
+	// foreignAccessRule is a setting for another gateway product that restricts access to the listener, or nil. headgate cannot enforce it, so
+	// the listener's routes fail closed.
+	foreignAccessRule *foreign.Finding
 	// policies are the EdgePolicies that the listener inherits from its Gateway and its ListenerSet.
 	policies []claim.PolicyRef
 
 	field string // such as "spec.listeners[0]"
-	// translated is the listener as the rest of headgate sees it. It is nil if the listener conflicts with another one, or if validateIdentity
-	// fails. If the listener is refused for another reason, translated is set, but marked as Closed.
+	// translated is the listener as the rest of headgate sees it. It is nil if the listener conflicts with another one, or has an invalid
+	// name, protocol, port or host name. After any other error, translated is set, but marked as Closed.
 	translated *claim.PortListener
 	// A fault is an error with the field, reason and message for a status condition. Each of these is nil if there is no error.
 	refused    *fault // makes the condition Accepted false

@@ -19,9 +19,11 @@ import (
 // listener's Gateway or ListenerSet, and collects its problems. objects looks up other objects. After a call of its method dependOn, the
 // Gateway is translated again whenever the named object changes.
 
-// useACME sets up automatic certificates for a listener that terminates TLS. It orders a certificate for the listener's host name,
-// or for the host names of its routes if the listener has a wildcard or no host name. It also lists the matching certificates that
-// were already issued and stored. It reports whether the listener works without Secrets of its own.
+// useACME sets up automatic certificates for a listener that terminates TLS, and reports whether the listener works without Secrets of its
+// own.
+//
+// A listener with a fixed host name gets a certificate for that name. A listener with a wildcard or without a host name can get one for
+// each host name of its routes. Certificates that were issued earlier are "stored", and useACME adds the matching ones to the listener.
 //
 // preference says whether the Gateway's annotation asks for ACME (ACMEWanted), opts out (ACMERefused), or is absent (ACMEUnset).
 func (l *listener) useACME(objects *lookup, c *claim.Claim, preference claim.ACMEPreference) bool {
@@ -39,13 +41,13 @@ func (l *listener) useACME(objects *lookup, c *claim.Claim, preference claim.ACM
 		return false
 	}
 
-	// If the annotation asks for ACME, every name gets a certificate. Without the annotation, a name gets one only if headgate.yaml lists its
-	// namespace or its domain. The names of the routes are not known yet, so OrdersOnlyListedNames tells a later stage to check that.
+	// With the annotation, every host name gets a certificate. Without it, a name gets one only if headgate.yaml lists its namespace or its
+	// domain. The routes' names are not known yet, so OrdersOnlyListedNames tells a later stage to check that.
 	if l.servesManyNames() {
 		l.translated.HasCertificatePerRoute = true
 		l.translated.OrdersOnlyListedNames = !isRequested
 	}
-	// Order a certificate for the listener's own name. AppliesByDefault makes the same check for this name.
+	// Order a certificate for the listener's own name. AppliesByDefault checks whether headgate.yaml lists the namespace or the domain.
 	if isRequested || acme.AppliesByDefault(c.Meta.Namespace, l.host) {
 		name, whyNotOrdered := acme.NameFor(l.host)
 		l.translated.ACMEOrderName = name
@@ -120,9 +122,9 @@ func (l *listener) waitForACME(c *claim.Claim, field string) {
 	l.translated.Closed = l.spec.Protocol != gatewayv1.HTTPSProtocolType // a TLS listener serves nothing while it waits
 }
 
-// lacksCertificate reports whether an open listener may have no valid certificate for some clients. That happens while it waits for ACME.
-// It also happens if the listener serves many names, has no Secret, and orders nothing, so that it has only the certificates that were
-// stored earlier.
+// lacksCertificate reports whether an open listener may have no valid certificate for some clients. There are two cases:
+//   - It waits for its first certificate from ACME.
+//   - It serves many names, has no Secret, and has stopped ordering certificates. A new host name then gets none.
 func (l *listener) lacksCertificate() bool {
 	if l.waitsForACME {
 		return true

@@ -28,11 +28,8 @@ func (index *index) newLookup(dependent claim.Key) *lookup {
 	return &lookup{index: index, dependent: dependent}
 }
 
-// dependOn records a dependency. kind is a Kubernetes kind, or the name of a query for derived data. This file uses these queries:
-//   - queryGrantsInNamespace: all ReferenceGrants of the namespace key.Name.
-//   - queryTLSPoliciesOfService: all BackendTLSPolicies of a Service.
-//   - queryLoadedSecret: a Secret. Unlike kindSecret, this does not make the daemon fetch the Secret.
-//   - queryUnreadKinds: the list of what headgate cannot read in the cluster. Its key is empty.
+// dependOn records a dependency. kind is either a Kubernetes kind, or the name of a query, such as queryGrantsInNamespace for all
+// ReferenceGrants of a namespace. For a query, key is its argument, and is empty if it has none.
 func (l *lookup) dependOn(kind string, key snapshot.Key) {
 	l.index.record(l.dependent, keyOf(kind, key))
 }
@@ -65,7 +62,7 @@ func (l *lookup) backendTLSPolicies(service snapshot.Key) []*snapshot.BackendTLS
 // isKindUnreadable reports whether headgate failed to read a kind of object, so that the snapshot may be incomplete. A kind whose CRD is
 // not installed does not count, because it has no objects.
 func (l *lookup) isKindUnreadable(kind string) bool {
-	l.dependOn(queryUnreadKinds, snapshot.Key{})
+	l.dependOn(queryUnreadKinds, snapshot.Key{}) // the list of everything that headgate cannot read in the cluster
 	return slices.ContainsFunc(l.index.latestSnapshot.UnreadableKinds, func(u snapshot.Unread) bool {
 		return u.Kind == kind && u.Cause != snapshot.NotInstalled
 	})
@@ -126,9 +123,10 @@ func (l *lookup) resolveCertificateRef(
 	return key, nil
 }
 
-// certificateSecret is like secret, but avoids the on-demand fetch in the usual case that the Secret has the type kubernetes.io/tls.
+// certificateSecret is like secret, but does not make the daemon fetch a Secret of the type kubernetes.io/tls, which the snapshot has
+// anyway.
 func (l *lookup) certificateSecret(key snapshot.Key) *snapshot.Secret {
-	l.dependOn(queryLoadedSecret, key)
+	l.dependOn(queryLoadedSecret, key) // records the dependency without requesting the Secret
 	if secret := find(l.index.latestSnapshot.Secrets, key); secret != nil && secret.Type == string(corev1.SecretTypeTLS) {
 		return secret
 	}

@@ -110,8 +110,8 @@ func (r *requestRule) paths(ctx *routeContext) []claim.Path {
 		invalidReason = "the timeouts, retry or sessionPersistence of the rule are invalid"
 	}
 	unenforceableReason := r.findUnenforceableCheck(ctx)
-	// headgate.yaml can attach policies to a "section" of a route, which is a rule's name or its index. Store both in ctx.sections, because
-	// r.readFilters reads them from there.
+	// headgate.yaml can attach policies to a "section" of a route, which is a rule's name or its index. Store both in ctx, because
+	// r.readFilters needs them too.
 	ctx.sections = []string{r.name, strconv.Itoa(r.index)}
 	configuredFilters := noFilters
 	if refs := ctx.configuredSectionPolicies(ctx.claim.Key(), ctx.sections...); refs != nil {
@@ -144,7 +144,7 @@ func (r *requestRule) paths(ctx *routeContext) []claim.Path {
 func (r *requestRule) findUnenforceableCheck(ctx *routeContext) string {
 	// ctx.foreign lists the route's settings that were written for another gateway product. One of them may restrict access to this rule.
 	foreignCheck := foreign.FirstFailClosed(ctx.foreign, r.name)
-	foreignReason := ctx.faults.recordFailClosed(foreignCheck, ctx.claim) // "" if foreignCheck is nil
+	foreignReason := ctx.faults.recordFailClosed(foreignCheck, ctx.claim) // makes ResolvedRefs false; returns "" if foreignCheck is nil
 	// A field that this release does not know might be an access check too.
 	unknownFieldReason := ctx.checkUnknownRuleFields(r.field)
 	return cmp.Or(foreignReason, unknownFieldReason)
@@ -162,10 +162,10 @@ func (r *requestRule) resolveBackends(ctx *routeContext, settings *claim.Setting
 		b.field = fmt.Sprintf("%s.backendRefs[%d]", r.field, i)
 		backend, port := ctx.resolveBackend(b.field, b.ref.BackendObjectReference)
 		var withProtocol *claim.Settings // the rule's settings, plus the backend's protocol and TLS settings
-		// port is nil for a broken reference. For a valid reference, also check whether the Service has access control that was written for
-		// another gateway product.
+		// port is nil for a broken reference, which resolveBackend has already reported.
 		if port != nil {
 			withProtocol, backend.Invalid = backendSettings(ctx, b.field, settings, backend, port)
+			// The Service itself may have access control that was written for another gateway product.
 			b.unenforceableReason = ctx.whyForeignSettingClosesBackend(b.field, backend)
 		}
 		b.pathTemplate = claim.Path{Backend: backend, Settings: cmp.Or(withProtocol, settings)}
@@ -187,7 +187,7 @@ func (r *requestRule) variants(match claim.Match, filters *claim.Filters) []clai
 	for _, b := range r.backends {
 		p := b.pathTemplate
 		merged := mergeFilters(filters, b.readFilters(b.field+".filters", match))
-		p.Filters = failClosedFilters(merged, b.unenforceableReason)
+		p.Filters = failClosedFilters(merged, b.unenforceableReason) // changes nothing if the reason is ""
 		if p.Variant.Weight > 0 || r.session != nil {
 			number++
 			p.Variant.Number = number

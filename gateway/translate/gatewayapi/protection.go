@@ -110,9 +110,8 @@ func (r *route) protectClientCertificateHosts(c *claim.Claim) {
 			verifiesClients[a.listener.id] = requiresCertificate && a.listener.spec.Protocol == gatewayv1.HTTPSProtocolType
 		}
 	}
-	// Several hosts may share one slice of paths, and not all of them require a certificate, so the paths are marked in a copy. The hosts that
-	// do require one should share that copy. A slice cannot be a map key, so the map identifies the original slice by the address of its first
-	// element.
+	// Mark the paths in a copy, because a host that requires no certificate may share the original slice. To make only one copy of each slice,
+	// remember the copies by the address of the original's first element.
 	protectedCopies := map[*claim.Path][]claim.Path{}
 	for i := range c.Hosts {
 		host := &c.Hosts[i]

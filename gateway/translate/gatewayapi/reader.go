@@ -12,7 +12,6 @@ import (
 // reader incrementally translates Gateway API objects into claims, the kind-independent form that the rest of headgate uses.
 // It only handles stale objects, meaning those that have changed or whose dependencies have changed. It works in stages:
 // GatewayClasses, Gateways, routes, BackendTLSPolicies. A stage can only make objects of later stages stale, so one pass is enough.
-// r.stale, r.applySnapshot and r.keysRead come from the embedded index.
 type reader struct {
 	Source                                    // the administrator's settings
 	*index                                    // the latest snapshot, its lookups, and the set of stale objects
@@ -42,10 +41,10 @@ func newReader(s Source) *reader {
 
 // Read takes a new snapshot, and calls change for each claim that differs from before. A nil claim means that it was removed.
 //
-// The interface claim.Reader requires the result, which says whether Owns may give a different answer for an object whose claim has not
-// changed. That cannot happen here, because Owns looks only at the claim. So the result is always false.
+// The result is always false. The interface claim.Reader uses true to say that Owns may have changed its answer for an unchanged claim.
+// That cannot happen here, because Owns looks only at the claim.
 func (r *reader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)) bool {
-	r.applySnapshot(s)
+	r.applySnapshot(s) // fills r.stale, a field of the embedded index
 	if len(r.stale) == 0 {
 		return false
 	}
@@ -94,8 +93,9 @@ func orphanWarning(kind string, meta *snapshot.Meta, f *fault) *claim.Claim {
 	return c
 }
 
-// Owns reports whether headgate is responsible for a claim's object. That is true for every claim except that of an orphan (see
-// orphanWarning), for which Owns also returns the warning. The unused parameter is the claim of the version that was last served.
+// Owns reports whether headgate is responsible for a claim's object. That is always true, except for an object whose GatewayClass or parent
+// is missing (an orphan). For an orphan, Owns also returns the warning. The unused parameter is the claim of the version that was last
+// served.
 func (*reader) Owns(c, _ *claim.Claim) (bool, []problem.Problem) {
 	if c.Object.(claimObject).orphan {
 		return false, c.Problems

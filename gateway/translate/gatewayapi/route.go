@@ -171,9 +171,9 @@ func (r *reader) reattach(key claim.Key) *route {
 func (r *reader) translateRoute(rt *route) {
 	currentVersion := rt // take the rules from the route itself, and not from an earlier version
 	c, paths := rt.buildClaim(currentVersion)
-	// If this version is invalid, the last valid rules may be served instead. c.Newest then describes the invalid version.
+	// If this version is invalid, chooseRules may return the claim of the last valid rules instead, with the invalid version in c.Newest.
 	c = r.chooseRules(rt, c, paths)
-	// Later stages read from c.Newest which paths the author wants to protect. A draft is newer still, so it takes precedence.
+	// Later stages read from c.Newest which paths the author wants to protect. If there is a draft, that is the author's latest version.
 	c.Newest = cmp.Or(rt.draft, c.Newest)
 	r.updateServiceUses(rt.serviceUses, 1) // Add one to the reference count of each Service.
 	r.publish(rt.key(), c)
@@ -185,12 +185,13 @@ func (r *route) buildClaim(version *route) (c *claim.Claim, paths []claim.Path) 
 	r.serviceUses = nil
 	c = newClaim(r.kind, r.meta)
 	c.Policies = annotatedPolicies(r.key(), version.object)
-	// A policy that only the draft references must protect the route too. For other routes, the translated draft takes care of that. But the
+	// A policy that only the draft references must protect the route too. An HTTPRoute or GRPCRoute gets that from its translated draft. The
 	// draft of a TLS, TCP or UDP route is never translated, so add its policies here.
 	if r.isStreamRoute() {
 		c.Policies = withDraftPolicies(r.key(), version.object)
 	}
-	// Add the policies that headgate.yaml attaches, directly or in place of another gateway product's ("foreign") access control.
+	// headgate.yaml can attach further policies. It either names the route as their target, or declares them as replacements for a "foreign"
+	// setting of the route, which is one that was written for another gateway product.
 	hasConfiguredPolicies := len(r.lookup.index.foreign.mappings.Entries) > 0
 	if hasConfiguredPolicies {
 		_, replacements := r.foreignOnRules(version)
@@ -250,11 +251,12 @@ func (t *translation) isReusableFor(gateway *snapshot.Gateway) bool {
 // translateRules translates the rules of version for one Gateway. For a TLS, TCP or UDP route, it only prepares the context.
 func (r *route) translateRules(version *route, gateway *snapshot.Gateway, c *claim.Claim) *translation {
 	ctx := &routeContext{lookup: r.lookup, kind: r.kind, meta: r.meta, gateway: gateway, claim: c, filtersByField: map[string]*claim.Filters{}}
-	// Find the "foreign" access control, which was written for other gateway products, and normally makes the route fail closed. Two
-	// annotations can prevent that: one says to ignore it, and the other lists the foreign policies that the user has replaced.
+	// Find the "foreign" access control, which was written for other gateway products. It normally makes the route fail closed.
 	ctx.foreign, _ = r.foreignOnRules(version) // buildClaim has already attached the replacement policies
+	// Two annotations of the route can prevent that. The first accepts the risk, and the second lists foreign policies that the user has
+	// replaced.
 	ctx.ignoresForeign = snapshot.IgnoresForeign(metadataIncludingDraft(r.object).Annotations)
-	ctx.replaces = metadataIncludingDraft(r.object).Annotations[snapshot.ReplacesAnnotation]
+	ctx.replacedPolicies = metadataIncludingDraft(r.object).Annotations[snapshot.ReplacesAnnotation]
 	if r.isStreamRoute() {
 		return &translation{routeContext: ctx}
 	}
@@ -275,8 +277,7 @@ func attachWithinPathLimit(c *claim.Claim, bindings []*binding, pathsPerHost int
 		return slices.ContainsFunc(attachments, func(known attachment) bool { return known.listener.id == a.listener.id })
 	}
 	for _, b := range bindings {
-		// b.matched has the listeners that accept the route, and b.attached those that really serve it. They are the same unless the limit is
-		// exceeded.
+		// b.matched has the listeners that accept the route. They all get attached, unless that exceeds the limit.
 		b.attached = b.matched
 		b.attachFault = b.matchFault
 		newAttachments := slices.DeleteFunc(slices.Clone(b.attached), isAlreadyAttached)
@@ -293,8 +294,10 @@ func attachWithinPathLimit(c *claim.Claim, bindings []*binding, pathsPerHost int
 	return attachments
 }
 
-// translateForGateway adds the route's hosts or streams on one Gateway to the claim. previous is the translation of the rules for the
-// previous Gateway, or nil. It is reused if possible. The result is the translation to pass in for the next Gateway.
+// translateForGateway adds the route's hosts or streams on one Gateway to the claim.
+//
+// previous is the translation of the rules for the previous Gateway, or nil. Most routes come out the same on all their Gateways, so it is
+// reused if possible. The result is the translation to pass in for the next Gateway.
 func (r *route) translateForGateway(bindings []*binding, version *route, c *claim.Claim, previous *translation) *translation {
 	gateway := bindings[0].gateway
 	rules := previous
@@ -324,7 +327,7 @@ func (r *route) translateForGateway(bindings []*binding, version *route, c *clai
 		b.reportClosedListeners(c) // the listeners that fail closed because of foreign access control
 	}
 	if len(attachments) > 0 {
-		reportForeign(c, rules.foreign, "") // With "", each problem names the field in which the setting was found.
+		reportForeign(c, rules.foreign, "") // adds a problem for each foreign setting; "" reports it at the setting's own field
 		for _, service := range rules.services {
 			r.serviceUses = append(r.serviceUses, serviceUse{service: service, gateway: gateway.Key})
 		}

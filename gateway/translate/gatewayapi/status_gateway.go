@@ -1,8 +1,10 @@
 package gatewayapi
 
-// This file computes the status of Gateways, ListenerSets and their listeners. A fault holds the reason and the message for one
-// condition, and nil means that all is well. cmp.Or picks the first fault that is set. The first argument of newFault is the path of the
-// field at fault, or "" if there is no single field. A parent is an object with listeners: a Gateway or a ListenerSet.
+// This file computes the status of Gateways, ListenerSets and their listeners. A parent is an object with listeners: a Gateway or a
+// ListenerSet.
+//
+// A fault holds the path of a field (or ""), and the reason and the message for one condition. nil means that all is well, so cmp.Or picks
+// the first fault that is set.
 
 import (
 	"cmp"
@@ -22,7 +24,9 @@ const conditionDefault = "DefaultGateway"
 // gatewayOutcome holds the inputs that the statuses of a Gateway and of its ListenerSets share.
 // The Placement comes from gateway/compose, and has the assigned addresses and any port conflicts or certificate errors.
 type gatewayOutcome struct {
-	placementPointer *claim.Placement // the source of the copy below, kept to detect changes; nil if the Gateway is not served
+	// placementPointer points to the original of the embedded copy. A different pointer in the next build shows that the placement has
+	// changed. It is nil if the Gateway is not served.
+	placementPointer *claim.Placement
 	claim.Placement
 	addressFault         *fault
 	acceptedListenerSets int32 // the number of ListenerSets with at least one valid listener
@@ -184,10 +188,9 @@ func (c *statusCache) gatewayStatus(g *gateway) *Status[gatewayv1.GatewayStatus]
 	meta := g.claim.Meta
 	outcome := c.outcomes[g.gatewayObject.Key]
 	summary := outcome.summarize(g.parent)
-	refused := g.refused
-	unprogrammed := outcome.addressFault
-	// Bad listeners fail the Gateway as a whole only if it has no good listener and no accepted ListenerSet. refused makes Accepted false, and
-	// unprogrammed makes Programmed false.
+	refused := g.refused                 // makes Accepted false
+	unprogrammed := outcome.addressFault // makes Programmed false
+	// Bad listeners fail the Gateway as a whole only if it has no good listener and no accepted ListenerSet.
 	if summary.acceptedCount == 0 && outcome.acceptedListenerSets == 0 {
 		refused = cmp.Or(refused, summary.invalid)
 	}
@@ -211,7 +214,7 @@ func (c *statusCache) gatewayStatus(g *gateway) *Status[gatewayv1.GatewayStatus]
 	}
 	s := &Status[gatewayv1.GatewayStatus]{
 		Meta: meta,
-		// Parent holds further facts, which are not written to Kubernetes.
+		// Parent has details for headgate's own use. They are not written to Kubernetes.
 		Parent: &Parent{
 			Gateway:            g.gatewayObject,
 			OnHosts:            outcome.OnHosts,

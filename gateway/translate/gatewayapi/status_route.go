@@ -7,8 +7,9 @@ package gatewayapi
 //   - ResolvedRefs is false if the route references something that is missing, such as a Service or a policy.
 //   - PartiallyInvalid is added if the route is accepted, but some of its rules are invalid.
 //
-// A fault holds the reason and the message for one condition, and nil means that all is well. Faults come from two places. Those that this
-// package finds are stored in the binding. Those that the "later stages" of the build (gateway/compose) find arrive as problems.
+// A fault holds the reason and the message for one condition, and nil means that all is well. This package stores the faults that it finds
+// in the binding, such as b.invalid for the invalid rules. The later stages of the build (gateway/compose) report further errors as
+// problems.
 
 import (
 	"cmp"
@@ -112,8 +113,8 @@ func (r *route) status(laterFaults []*fault, policyFault *fault) *Status[gateway
 		b := &r.bindings[i]
 		routeFault, partialFault := r.classifyRuleFaults(slices.Concat(b.invalid, laterFaults))
 		accepted := conditionTrueUnless(r.meta, gatewayv1.RouteConditionAccepted, cmp.Or(b.attachFault, routeFault))
-		// r.fallback is set if an edit has made the route invalid, and its last good version is served instead. The conditions must then say so.
-		// The exception is if not even that version is served, because no listener takes it, or a later stage rejects all of it.
+		// r.fallback is set if an edit has made the route invalid, and its last good version is served instead. The conditions must then say so,
+		// provided that this version really is served: a listener must take it, and no later stage may have rejected it as a whole.
 		_, routeWideFault := invalidRules(laterFaults)
 		if r.fallback != nil && b.attachFault == nil && routeWideFault == nil {
 			s.Fallback = r.fallback.served
@@ -161,8 +162,8 @@ func (r *route) classifyRuleFaults(faults []*fault) (routeFault, partialFault *f
 	return nil, newFault("", faults[0].reason, fmt.Sprintf("Dropped Rule %v: %s", slices.Sorted(maps.Keys(invalid)), faults[0]))
 }
 
-// fallbackConditions returns the Accepted condition and the reason for PartiallyInvalid, for an invalid route whose last valid
-// rules are served. The route stays accepted, because external-dns would otherwise delete its DNS records.
+// fallbackConditions is for an invalid route whose last valid rules are served. It returns the Accepted condition, and the fault for the
+// condition PartiallyInvalid. The route stays accepted, because external-dns would otherwise delete its DNS records.
 func (r *route) fallbackConditions() (accepted metav1.Condition, partialFault *fault) {
 	first := r.fallback.faults[0]
 	servedMeta := r.fallback.served.Metadata() // so that the Accepted condition has the generation of the served version

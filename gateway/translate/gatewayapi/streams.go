@@ -22,10 +22,10 @@ const (
 // A route without a usable backend still occupies its port or server names, and rejects connections.
 //
 // ctx holds the route and collects its problems. rules has the backendRefs of each rule. An attachment is a listener, with the hostnames
-// that it shares with the route. "Foreign" refers to the access rules of other gateway products, which headgate cannot enforce.
+// that it shares with the route.
 func routeStreams(ctx *routeContext, rules [][]gatewayv1.BackendRef, attachments []attachment) []claim.Stream {
 	plain, secured := streamBackends(ctx, rules, attachments) // the backends without and with their BackendTLSPolicies
-	// Fail closed if another gateway product's access rule applies, or if an unknown field might be an access check.
+	// Fail closed if the route has an access rule for another ("foreign") gateway product, or an unknown field that might be an access check.
 	// Otherwise closedReason is "", for which failClosedBackends changes nothing.
 	const wholeRoute = "" // in place of the name of a rule
 	foreignRule := foreign.FirstFailClosed(ctx.foreign, wholeRoute)
@@ -43,8 +43,8 @@ func routeStreams(ctx *routeContext, rules [][]gatewayv1.BackendRef, attachments
 		}
 		stream.Backends = failClosedBackends(stream.Backends, closedReason)
 		// The listener may have an access rule of another product too.
-		if a.listener.closedByForeignSetting != nil {
-			stream.Backends = failClosedBackends(stream.Backends, a.listener.closedByForeignSetting.Why())
+		if a.listener.foreignAccessRule != nil {
+			stream.Backends = failClosedBackends(stream.Backends, a.listener.foreignAccessRule.Why())
 		}
 		switch ctx.kind {
 		case KindUDPRoute:

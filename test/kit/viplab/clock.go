@@ -86,9 +86,10 @@ func (h *Host) proxyTime() (time.Time, error) {
 	return proxyNow, err
 }
 
-// setClock patches the vDSO of a process, if necessary, and stores the offset in it. It does not pause the process, because the other hosts
-// would take that for a failure. The new code goes into unused memory. Memory that the running process may be using is changed only by
-// single writes of eight bytes, so that the process does not see a half-written value.
+// setClock patches the vDSO of a process, if necessary, and stores the clock offset in it.
+//
+// The process keeps running, because the other hosts would take a pause for a failure. So it must never see a half-written change. New code
+// therefore goes into unused memory, and each change to memory in use is a single write of eight bytes.
 func setClock(pid int, offset time.Duration) (err error) {
 	base, image, err := readVDSO(pid)
 	if err != nil {
@@ -103,7 +104,7 @@ func setClock(pid int, offset time.Duration) (err error) {
 		_, err := memory.WriteAt(data, base+int64(position))
 		return err
 	}
-	// The patch is at the end of the vDSO. It starts with a marker, followed by the offset; see clockPatchSize for the layout.
+	// The patch is at the end of the vDSO. It starts with a marker, followed by the clock offset in seconds.
 	patchStart := len(image) - clockPatchSize
 	if !bytes.HasPrefix(image[patchStart:], []byte(clockPatchMarker)) {
 		if err := installClockPatch(image, patchStart, write); err != nil {
@@ -165,8 +166,8 @@ func installClockPatch(image []byte, patchStart int, write func(position int, da
 	if err != nil {
 		return fmt.Errorf("vDSO: %w", err)
 	}
-	offsetPosition := patchStart + len(clockPatchMarker)
-	codePosition := offsetPosition + 8 // the offset has eight bytes
+	clockOffsetPosition := patchStart + len(clockPatchMarker)
+	codePosition := clockOffsetPosition + 8 // the clock offset has eight bytes
 	if err := write(patchStart, []byte(clockPatchMarker)); err != nil {
 		return err
 	}
@@ -176,7 +177,7 @@ func installClockPatch(image []byte, patchStart int, write func(position int, da
 			return fmt.Errorf("its vDSO has no %s", name)
 		}
 		// Assemble the replacement, with the address of the clock offset between its two parts.
-		code := appendRel32(replacement.beforeOffsetAddress, codePosition, offsetPosition)
+		code := appendRel32(replacement.beforeOffsetAddress, codePosition, clockOffsetPosition)
 		code = append(code, replacement.afterOffsetAddress...)
 
 		const jmpOpcode = 0xe9

@@ -23,11 +23,6 @@ import (
 // example, if a Gateway references a policy with an IP allow-list, and its HTTPRoute references a policy with a login, then each path
 // of the route gets both filters. If a policy cannot be applied, the path fails closed: it rejects all requests.
 // See docs/design/policies.md.
-//
-// Some references come from a migration away from another gateway product, the "old gateway". headgate.yaml can declare that a policy
-// replaces an access rule of the old gateway, such as a Traefik Middleware with a password. It can also drop such a rule without a
-// replacement. That is a "waiver", a reference that names no policy. In both cases, headgate.yaml has a fingerprint of the rule, and the
-// path fails closed once the rule no longer matches it.
 type attacher struct {
 	*Stage
 	// version is the input at first. When attachToVersion returns, it is the copy with the policies applied.
@@ -43,8 +38,8 @@ type attacher struct {
 
 	referencedPolicies []snapshot.Key // the policies that the object depends on, including missing ones
 	problems           []problem.Problem
-	// accessFingerprint identifies the policies that restrict access to the first path that has any. closedReason says why the first closed
-	// path is closed.
+	// Each of these holds the first non-empty value among the object's paths. accessFingerprint identifies the policies that restrict access
+	// to a path, and closedReason says why a path fails closed.
 	accessFingerprint, closedReason string
 	// delegatingPolicies are the policies that say which namespaces may use which hostnames. They are recorded only for an Ingress.
 	delegatingPolicies []*edgepolicy.Policy
@@ -57,7 +52,7 @@ type attacher struct {
 type pathCacheKey struct {
 	paths           *claim.Path
 	gatewayPolicies *claim.PolicyRef
-	delegations     string // set instead of gatewayPolicies for paths that were restricted by delegation
+	delegations     string // for the cache entries of enforceRouteDelegation: names the rules that delegate paths to namespaces
 }
 
 type filterCacheKey struct {
@@ -86,7 +81,7 @@ func (st *Stage) Attach(entry *core.Entry) (problems []problem.Problem) {
 		entry.Newest = newest.version
 		policyKeys = append(policyKeys, newest.referencedPolicies...)
 	}
-	if policyKeys != nil { // The entry's previous list was cleared before this call, so an empty list needs no update.
+	if policyKeys != nil { // The caller has already cleared the entry's list of policies, so an empty list needs no update.
 		st.SetUsedPolicies(entry, collection.SortedUnique(policyKeys, snapshot.Key.Compare))
 	}
 	return problems
@@ -125,8 +120,8 @@ func (st *Stage) defaultPoliciesFor(version *versions.Version) []claim.PolicyRef
 		return nil
 	}
 	refs := edgepolicy.RefsForNamespace(st.Options.PoliciesOf(version.ListedClass), version.Meta.Namespace)
-	// During a migration, someone may still edit the old gateway's objects, for example to add a login. If headgate cannot apply that
-	// edit, FailClosedRefs returns a reference that never resolves, which makes this object fail closed.
+	// After a migration from another gateway product, someone may still edit the old gateway's objects, for example to add a login. If
+	// headgate cannot apply that edit, FailClosedRefs returns a reference that never resolves, which makes this object fail closed.
 	return append(refs, st.oldGatewayEdits.FailClosedRefs(version.Claim)...)
 }
 
@@ -214,7 +209,9 @@ func (a *attacher) combinePolicies(refs []claim.PolicyRef) *claim.Attached {
 	out := &claim.Attached{}
 	var blocks edgepolicy.Combination
 	for _, ref := range refs {
-		// A waiver names no policy, so it adds nothing. A waiver whose fingerprint no longer matches is not skipped, and fails closed below.
+		// In a migration from another gateway product, headgate.yaml can drop an access rule of that product without a replacement. The result is
+		// a "waiver", a reference that names no policy, and so adds nothing. If the rule has been edited since, the waiver is no longer
+		// confirmed, and fails closed below.
 		if a.isConfirmedWaiver(ref) {
 			continue
 		}
@@ -266,14 +263,14 @@ func (a *attacher) lookUpPolicy(ref claim.PolicyRef) (policy *resolvedPolicy, cl
 		a.reportProblem(ref, problem.InvalidPolicy, ref.Invalid)
 		return nil, "the name of one of its policies cannot be read"
 	}
-	if ref.Name != "" { // A waiver names no policy, and neither does a reference from FailClosedRefs (see defaultPoliciesFor).
+	if ref.Name != "" { // The name is empty in a waiver, and in a reference that exists only to make the object fail closed.
 		a.referencedPolicies = collection.AppendUnlessLast(a.referencedPolicies, ref.Key)
 	}
-	// Fail closed if the old gateway's access rules have changed since the administrator recorded their fingerprints.
+	// After a migration, a policy can stand in for an access rule of the old gateway product, such as a Traefik Middleware with a password.
+	// headgate.yaml then has a fingerprint of that rule. Fail closed if the rule has changed since.
 	if mismatch := a.fingerprintMismatch(ref); mismatch != "" {
 		unconfirmed := a.version.Problem(a.version.Object.RulesField(), problem.MappingNotConfirmed, mismatch).WithOutcome(a.outcome())
-		// Here, ref.Referrer is only set if the change was a deletion, and it then names the old gateway's deleted object. Record that object as
-		// missing.
+		// If the change was the deletion of an object of the old gateway, ref.Referrer names that object. Record it as missing.
 		if deletedObject := ref.Referrer; deletedObject.Kind != "" {
 			unconfirmed = unconfirmed.WaitsFor(deletedObject.Kind, deletedObject.Key)
 		}

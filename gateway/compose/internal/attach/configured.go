@@ -73,9 +73,10 @@ func (st *Stage) reevaluateAllObjects() {
 
 // fingerprintMismatch explains how the foreign objects that a policy replaces differ from their confirmed state, or returns "".
 func (st *Stage) fingerprintMismatch(ref claim.PolicyRef) string {
-	// ref.Replaces holds the fingerprints to verify. Without them, the result is ref.UnappliedEdit. That is "" for an ordinary reference. But
-	// if followEdits has found an edit that headgate cannot apply, each affected route gets an extra reference whose UnappliedEdit describes
-	// the edit. Returning that text makes the route fail closed.
+	// ref.Replaces holds the fingerprints to verify. Two kinds of reference have none:
+	//   - An ordinary reference, whose UnappliedEdit is "".
+	//   - A reference that exists only to make a route fail closed, because the old gateway has an edit that headgate cannot apply.
+	//     Its UnappliedEdit describes that edit.
 	if ref.Replaces == "" {
 		return ref.UnappliedEdit
 	}
@@ -120,8 +121,7 @@ func (st *Stage) policiesOfBackends(version *versions.Version) (byService map[sn
 }
 
 // withBackendPolicies returns the filters of a path with the policies of its Service added. These policies come last, and so count as the
-// most specific ones. An attacher applies policies to one object, a.version, and a.backendPolicies is the result of policiesOfBackends for
-// that object.
+// most specific ones. a.backendPolicies is the result of policiesOfBackends for the object to which the path belongs, a.version.
 func (a *attacher) withBackendPolicies(p *claim.Path) *claim.Filters {
 	refs := a.backendPolicies[a.version.ServiceOf(p.Backend)]
 	if refs == nil {

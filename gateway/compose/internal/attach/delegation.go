@@ -20,12 +20,12 @@ import (
 // With delegation, an EdgePolicy says which namespaces may serve which paths of a hostname, for example "/blog belongs to the
 // namespace blog". This file enforces that for routes, Ingresses and TLS streams.
 //
-// An attacher applies the policies to one object, a.version, such as an Ingress or an HTTPRoute. The policies come from three places:
-// headgate.yaml (a.defaults), the Gateway, and the object's own references. The types of package claim hold the hosts, paths and streams
-// that the object asks for.
+// An attacher applies the policies to one object, a.version, such as an Ingress or an HTTPRoute.
 
-// findDelegatingPolicies returns the policies whose delegation restricts the object. A policy does not restrict its own namespace.
-// Unusable policies are skipped, because they already make all paths fail closed.
+// findDelegatingPolicies returns the policies whose delegation restricts the object. They can come from headgate.yaml (a.defaults), from
+// the Gateway, or from the object's own references.
+//
+// A policy does not restrict its own namespace. Unusable policies are skipped, because they already make all paths fail closed.
 func (a *attacher) findDelegatingPolicies(gatewayPolicies []claim.PolicyRef) (policies []*edgepolicy.Policy) {
 	for _, ref := range slices.Concat(a.defaults, gatewayPolicies, a.version.Policies) {
 		policy := a.policies.byKey[ref.Key]
@@ -133,7 +133,8 @@ func (a *attacher) hasUnknownDelegation(ref claim.PolicyRef) bool {
 	if policy.status.Served != nil { // This may be the last good version of a policy that is now invalid.
 		return false
 	}
-	// A valid policy is not served while one of its access checks lacks something, such as a Secret. Its delegations are not enforced then.
+	// No version is served, so no delegation is enforced. If the policy is invalid, it may have been meant to delegate. A valid policy gets
+	// here while an access check lacks something, such as a Secret, and then its own list of delegations decides.
 	return policy.newest.Invalid || len(policy.newest.Delegate) > 0
 }
 

@@ -48,7 +48,7 @@ func (st *Stage) LoginDomains() []model.HostName {
 
 // warnOfLoginLoop warns if a path serves the login page of an identity provider, but itself requires a login at that provider.
 // For example, a policy redirects users to https://id.example.com/auth, and is also attached to the Ingress of id.example.com.
-// host is a virtual host of a.version, the Ingress or route to which the attacher applies EdgePolicies.
+// host is one hostname of the Ingress or route to which the attacher applies EdgePolicies (a.version), with its paths.
 func (a *attacher) warnOfLoginLoop(host *claim.Host) {
 	for i := range host.Paths {
 		path := &host.Paths[i]
@@ -57,7 +57,7 @@ func (a *attacher) warnOfLoginLoop(host *claim.Host) {
 			if policy == nil || policy.status.Served == nil { // The policy is missing or unusable.
 				continue
 			}
-			for _, identityProvider := range policy.providers {
+			for _, identityProvider := range policy.providers { // the policy's OIDC providers, each wrapped in a model.Shared
 				page, isLogin := loginPageOf(identityProvider.Value.(provider.Provider))
 				if !isLogin || page.Server.Host != string(host.Name) {
 					continue

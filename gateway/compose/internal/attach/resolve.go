@@ -44,11 +44,12 @@ type edgePolicies struct {
 	// targets holds the objects that policies select with a field such as targetRefs, by the policy's namespace and then its name. It is
 	// usually empty, because headgate does not support such fields. The policy is then invalid, and the selected objects fail closed.
 	targets map[string]map[string][]snapshot.PolicyTarget
-	// sizes caches the size in bytes of each shared value and IP list (see resolvedPolicy), by namespace and name, for the memory quota.
+	// sizes caches, for the memory quota, how many bytes the policies' shared values and IP lists take in the proxy. Its keys are the
+	// namespace and then the name of the value.
 	sizes map[string]map[string]int64
-	// mismatchByFingerprints is used in a migration from another gateway product. There, a policy can replace that product's access rules,
-	// such as a Traefik Middleware, and headgate.yaml records their hashes (fingerprints). This map caches, for each set of recorded hashes, a
-	// message that says how the rules have changed since. The message is "" if they are unchanged.
+	// mismatchByFingerprints is a cache for migrations from another gateway product. A policy can replace that product's access rules, such as
+	// a Traefik Middleware, and headgate.yaml then records their hashes (fingerprints). The cached value says how the rules have changed
+	// since, and is "" if they are unchanged.
 	mismatchByFingerprints map[claim.Fingerprints]string
 	// readError says why the cluster's policies cannot be read, or is "".
 	readError     string
@@ -78,7 +79,7 @@ type resolvedPolicy struct {
 // strength returns how strongly the policy restricts access. p is nil for an unusable policy, which counts as the strictest.
 func (p *resolvedPolicy) strength() claim.Strength {
 	if p == nil {
-		return claim.Selects // the highest strength: it admits only known clients, as a login does
+		return claim.Selects // Selects is the highest strength. It means that only known clients are admitted, as with a login.
 	}
 	return p.status.Served.Strength
 }
@@ -168,7 +169,7 @@ func (st *Stage) Resolve() {
 // replacePolicy stores a newly resolved policy, and updates the indexes that refer to it. previous is nil for a new policy, and next is
 // nil for a deleted policy.
 func (st *Stage) replacePolicy(key snapshot.Key, previous, next *resolvedPolicy) {
-	st.setTargets(key, next)      // updates st.policies.targets
+	st.setTargets(key, next)      // the objects that the policy selects with an unsupported field such as targetRefs
 	st.setLoginDomains(key, next) // the domains of the policy's OIDC session cookies
 	delete(st.policies.byKey, key)
 
@@ -215,7 +216,8 @@ func (st *Stage) resolvePolicy(key snapshot.Key, previous *resolvedPolicy) (*res
 	updateErrors(problems, func(p problem.Problem) problem.Problem { return p.WithOutcome(outcome) })
 	policy.status.Invalid = firstError(problems) // a mistake in the policy itself
 
-	// Look up the Secrets, ConfigMaps and URLs with the same builder that routes use. It records each of them as a dependency.
+	// Look up the Secrets, ConfigMaps and URLs with the same builder that routes use. It records each of them as a dependency. The builder
+	// expects an object with hosts and paths, for which policyStub stands in.
 	const noHostName = ""
 	builder := new(st.routing.NewBuilder(policyStub{}, noHostName, routing.BackendCache{}))
 	if policy.status.Served != nil {

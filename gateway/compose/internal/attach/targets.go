@@ -17,12 +17,12 @@ import (
 //
 // For example, a user writes an EdgePolicy that requires a login, with "targetRefs: [{kind: HTTPRoute, name: admin}]". Ignoring
 // the field would leave the route "admin" open to everyone, so the route rejects its requests until the policy is corrected.
-// Stage.policies.targets holds these targets, by the namespace and then the name of the policy.
 
 // anyListener makes policiesTargeting return the policies of an object regardless of the listener that they name.
 const anyListener = ""
 
-// setTargets records the targets of a policy. p is nil if the policy was deleted.
+// setTargets records the targets of a policy in st.policies.targets, by the policy's namespace and then its name. p is nil if the policy
+// was deleted.
 func (st *Stage) setTargets(key snapshot.Key, p *resolvedPolicy) {
 	var targets []snapshot.PolicyTarget
 	if p != nil {
@@ -86,17 +86,19 @@ func (st *Stage) withTargetingPolicies(v *versions.Version) *versions.Version {
 	for _, service := range backendServices(v.Claim) {
 		claimCopy.Policies = append(claimCopy.Policies, st.policiesTargeting(claim.Key{Kind: "Service", Key: service}, anyListener)...)
 	}
-	// listenerPolicies returns the policies that a host or stream inherits from its listener: those that the Gateway references (referenced),
-	// followed by those that target the listener. All hosts of a listener get the same cached slice. That saves memory, because the hosts of a
-	// route can later share one copy of their paths only if they have the very same slice of policies.
+	// listenerPolicies returns the policies that a host or stream inherits from its listener. These are the policies that the Gateway
+	// references, followed by those that target the listener.
+	//
+	// The result is cached, so that all hosts of a listener get the very same slice. Only such hosts can later share one copy of their paths,
+	// which saves memory.
 	byListener := map[model.ListenerID][]claim.PolicyRef{}
-	listenerPolicies := func(id model.ListenerID, referenced []claim.PolicyRef) []claim.PolicyRef {
+	listenerPolicies := func(id model.ListenerID, gatewayPolicies []claim.PolicyRef) []claim.PolicyRef {
 		if id == "" { // The hosts of an Ingress have no listener, and so inherit no policies.
 			return nil
 		}
 		if _, known := byListener[id]; !known {
 			// Clip makes append copy the slice, which still belongs to the original version.
-			byListener[id] = append(slices.Clip(referenced), st.policiesTargetingListener(id)...)
+			byListener[id] = append(slices.Clip(gatewayPolicies), st.policiesTargetingListener(id)...)
 		}
 		return byListener[id]
 	}
@@ -155,7 +157,8 @@ func (st *Stage) policiesTargeting(object claim.Key, listener string) (refs []cl
 	for name, targets := range st.policies.targets[object.Namespace] {
 		if slices.ContainsFunc(targets, matches) {
 			key := snapshot.Key{Namespace: object.Namespace, Name: name}
-			// Name the policy itself as the referrer. That tells the error message that the reference comes from a target.
+			// No object has written this reference, so name the policy itself as the referrer. The error message then says that the policy has
+			// unsupported targets.
 			refs = append(refs, claim.PolicyRef{Key: key, Referrer: claim.Key{Kind: snapshot.KindEdgePolicy, Key: key}})
 		}
 	}

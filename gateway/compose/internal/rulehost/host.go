@@ -27,8 +27,8 @@ type Part struct {
 	cost    int64             // the load that the routes put on the proxy, which counts against the host's quota
 	// protectedRouteCount counts the routes with their own access control.
 	protectedRouteCount int
-	// withdrawnRouteCount counts the routes that the user has deleted in an edit that made the object invalid. These routes are still served,
-	// as part of the object's last good version.
+	// withdrawnRouteCount counts the routes that are served although the user has deleted them. That happens if the same edit has also made
+	// the object invalid, so that its last good version stays in service.
 	withdrawnRouteCount int
 	removed             bool // set once the part has left its host; reorder then drops its routes
 }
@@ -53,8 +53,8 @@ type Host struct {
 func (st *Stage) buildParts(name versions.ObjectName, backends routing.BackendCache, toMerge map[model.HostKey]struct{}) {
 	builder := &ruleBuilder{stage: st}
 	const noHostname = "" // buildObject sets the hostname for each part.
-	// builder embeds routing.Builder, the code that also builds Ingress routes. The two point to each other, because routing.Builder calls
-	// builder back for the steps that are specific to Gateway API.
+	// The embedded routing.Builder has the code that Ingresses need too. It gets a pointer back to builder, whose methods it calls for the
+	// steps that are specific to Gateway API.
 	builder.Builder = st.routing.NewBuilder(builder, noHostname, backends)
 	var parts []*Part
 	var newOutput *routing.Output
@@ -93,14 +93,14 @@ func (st *Stage) buildParts(name versions.ObjectName, backends routing.BackendCa
 // buildObject builds the parts of one object, one for each of its hosts. The routes are usually the same on all hosts, so they are built
 // once and shared. They are built again for each host only if a route's content depends on the hostname.
 func (b *ruleBuilder) buildObject(object versions.ObjectName, entry *core.Entry) ([]*Part, *routing.Output) {
-	// b.Done, at the end, returns the dependencies of a single host, but we need those of the whole object. So pass it a temporary host with
-	// the routes of all parts.
+	// The call of b.Done below collects what the routes of one host depend on, such as upstreams. Here that is needed for the whole object, so
+	// gather the routes of all parts in one temporary host.
 	temporaryHost := &model.Host{}
 	parts := make([]*Part, 0, len(entry.Served.Hosts))
 	// Each element is a group of hosts (Hosts) that all serve the same list of paths (Paths).
 	for _, group := range versions.GroupHostsByPaths(entry.Served.Hosts) {
 		for i, host := range group.Hosts {
-			// Always build the routes for the group's first host. The other hosts can share them, unless building them has used the hostname.
+			// Build the routes for the group's first host. The other hosts share those routes, unless they turn out to depend on the hostname.
 			if i > 0 && !b.hasReadHostname {
 				previous := parts[len(parts)-1]
 				parts = append(parts, previous.copyForHost(host))
@@ -136,7 +136,8 @@ func (b *ruleBuilder) buildPart(object versions.ObjectName, host model.HostKey, 
 			r.Checks = b.ChecksOfPath(entry, &paths[0]) // a fingerprint of the route's access control
 			r.Withdrawn = paths[0].Withdrawn
 			r.Yields = paths[0].DelegatedPrefixes // the prefixes below this path that belong to other namespaces
-			// CommonChecks is the fingerprint of the checks that apply to all routes. A route with any other fingerprint has checks of its own.
+			// CommonChecks is the fingerprint of a route that has only the global checks of headgate.yaml. Any other fingerprint means that the
+			// route has checks of its own.
 			if r.Checks != b.CommonChecks {
 				part.protectedRouteCount++
 			}
@@ -240,7 +241,7 @@ func (st *Stage) mergeParts(key model.HostKey) {
 	host := st.Hosts[key]
 	host.reorder()
 	// A later stage searches the hosts in st.Gaps.Suspects for requests that could bypass access control. A host needs that in two cases:
-	//   - A withdrawn route is still being served, and may catch requests that the user meant for a protected route.
+	//   - It serves a route that an invalid edit has deleted. That route may catch requests that the user meant for a protected route.
 	//   - A protected route has the same match as another route. For example, an older public route for /admin would hide it.
 	mayBypassProtection := host.withdrawnRouteCount > 0
 	if !mayBypassProtection && host.ProtectedRouteCount > 0 {

@@ -25,8 +25,9 @@ const (
 // matchCost returns the cost of one match. The match has one route for each backend.
 func matchCost(routesOfMatch []*model.Route, filterBytes int) int64 {
 	m := routesOfMatch[0].Match
-	// Large matches cost more. Count the bytes of the path, of the other conditions (When), of the filters, and of the excluded prefixes.
-	excludedPrefixBytes := routesOfMatch[0].Yields.Size() // Yields has the prefixes below this path that belong to other namespaces
+	// Large matches cost more. Count the bytes of the path, of the other conditions (When), and of the filters. Also count the prefixes that
+	// the match leaves to other namespaces (Yields), such as /blog below a match for "/".
+	excludedPrefixBytes := routesOfMatch[0].Yields.Size()
 	size := len(m.Path.Value) + len(m.When.String()) + filterBytes + excludedPrefixBytes
 	cost := len(routesOfMatch) + size/bytesPerCost
 	if m.Path.Type == model.PathRegex {
@@ -74,7 +75,7 @@ func (st *Stage) enforceQuota(key model.HostKey, host *Host) []*model.Route {
 func (st *Stage) overQuotaPlaceholder(first *rankedRoute) *model.Route {
 	path := model.PathMatch{Type: model.PathBeginning, Value: first.Part.commonPrefix()}
 	return &model.Route{
-		// The common prefix may be as short as "/". Vague marks the match as a placeholder, which never takes requests from other namespaces.
+		// The common prefix may be as short as "/", and so cover the paths of other namespaces. Vague keeps the route from taking their requests.
 		Match:       model.Match{Path: path, Vague: true},
 		Unavailable: routing.NoRoomInHost,        // the reason for the 503
 		Checks:      first.route.Checks,          // the fingerprint of the object's access control
@@ -83,8 +84,8 @@ func (st *Stage) overQuotaPlaceholder(first *rankedRoute) *model.Route {
 	}
 }
 
-// partsOverQuota finds the parts that exceed the quota. Each is either Closed, and gets a placeholder that returns 503, or Omitted if
-// the namespace has no room even for that.
+// partsOverQuota returns the parts that exceed the quota, and a problem for each. A part's verdict is normally Closed. It is Omitted if the
+// namespace has no room even for the placeholder route.
 func (st *Stage) partsOverQuota(key model.HostKey, host *Host) (map[*Part]fairshare.Verdict, []problem.Problem) {
 	if host.cost <= fairshare.MaxPerOwner(hostCostBudget) { // even a single namespace may use this much, so none can be over its quota
 		return nil, nil
@@ -92,7 +93,7 @@ func (st *Stage) partsOverQuota(key model.HostKey, host *Host) (map[*Part]fairsh
 	parts := slices.SortedFunc(maps.Values(host.Parts), compareParts) // oldest first, so that the youngest parts are the ones to lose
 	items := make([]fairshare.Item, len(parts))
 	for i, p := range parts {
-		// ClosedSize is the cost of the single 503 route that would replace the part.
+		// ClosedSize is the cost of the placeholder that would replace the part: 1, or 0 if the part has no routes.
 		items[i] = fairshare.Item{Owner: p.Version.Meta.Namespace, Size: p.cost, ClosedSize: min(1, p.cost)}
 	}
 	overQuota := map[*Part]fairshare.Verdict{}

@@ -49,8 +49,8 @@ func (b *ruleBuilder) ServedName() model.HostName {
 // For example, the object has the hostnames a.test and b.test. HasName("c.test") is false for both, so the routes can still be shared. Only
 // for the names a.test and b.test does the result depend on the host.
 func (b *ruleBuilder) HasName(name model.HostName) bool {
-	// Find out whether the object has this hostname on any listener. BeforeListeners returns a search key that sorts before the hostname's
-	// keys on all listeners, so the search ends at the first of them.
+	// Find out whether the object has this hostname on any listener. b.hosts is sorted by hostname and then by listener, and the search key
+	// from BeforeListeners leads to the first entry of this hostname.
 	at, _ := claim.FindHost(b.hosts, name.BeforeListeners())
 	if at >= len(b.hosts) || b.hosts[at].Name != name {
 		return false
@@ -58,8 +58,8 @@ func (b *ruleBuilder) HasName(name model.HostName) bool {
 	return name == b.ServedName()
 }
 
-// Finish completes a route that has filters, by giving it a profile that can run them. The Dialect interface expects the reason for a
-// failure as the result, but this implementation cannot fail.
+// Finish gives a route with filters a profile that can run them. It always returns "". Other implementations of routing.Dialect can return
+// the reason why the route cannot be served.
 func (b *ruleBuilder) Finish(_ *routing.ClaimedPath, r *model.Route) string {
 	if len(r.Filters) == 0 {
 		return ""
@@ -71,8 +71,8 @@ func (b *ruleBuilder) Finish(_ *routing.ClaimedPath, r *model.Route) string {
 		return ok && hasher.HashesPasswords()
 	})
 	if hashesPasswords {
-		// Hashing needs a thread pool. Despite its name, Profile.Filters means "only Gateway API filters", and such a profile has no thread pool.
-		// So clear the flag. The filters still run, because Profile.Steps is the flag that enables them.
+		// Hashing needs a thread pool, which the standard profile lacks. That profile is selected by the flag Filters, so clear the flag. The
+		// filters still run, because ForFilters has also set Profile.Steps, which enables them.
 		r.Profile.Filters = false
 	}
 	return ""
@@ -104,8 +104,8 @@ func (b *ruleBuilder) buildMatchRoutes(entry *core.Entry, variants []claim.Path)
 	return routes, size
 }
 
-// failingRoute returns a route that rejects all requests. A route with a reason in Unavailable responds with 503, and setting Invalid
-// changes that to 500, as Gateway API demands. gRPC keeps the 503, which its clients report as UNAVAILABLE.
+// failingRoute returns a route that rejects all requests. Unavailable alone would make it respond with 503. Gateway API demands 500, which
+// Invalid selects. A gRPC route keeps the 503, which its clients report as UNAVAILABLE.
 func (st *Stage) failingRoute(version *versions.Version, path *claim.Path, match model.Match, why string) *model.Route {
 	return &model.Route{
 		Match: match, Unavailable: why, Invalid: !path.GRPC, Profile: st.DefaultProfile, Source: version.Source(),
@@ -163,7 +163,7 @@ func (b *ruleBuilder) buildMatch(version *versions.Version, path *claim.Path) (m
 			m.Path = model.PathMatch{Type: model.PathBeginning, Value: urlmatch.IntendedPrefix(path.Value)}
 		}
 	}
-	m.Vague = why != "" // Mark the match as a placeholder, which never overrides a route of another namespace.
+	m.Vague = why != "" // Vague keeps the broad placeholder from taking requests away from other namespaces.
 	return m, why
 }
 
