@@ -26,7 +26,7 @@ func (t *translation) convert(claims []*claim.Claim) {
 	// Present this converter to the framework as if it were a gateway product.
 	products := []framework.Product{{
 		Name: "Ingress", Command: "ingress", Annotations: []string{annotations.DefaultPrefix},
-		ReadsSourceRanges: true, // The framework must not handle loadBalancerSourceRanges itself.
+		ReadsSourceRanges: true, // keeps the framework from turning loadBalancerSourceRanges into an IP allow-list
 		Convert: func(c *framework.Conversion) {
 			t.conversion = c
 			hosts := t.collectHosts(claims)
@@ -88,7 +88,7 @@ func (t *translation) listFindings(result *framework.Result) {
 				continue // the caller of closeRule has already listed it
 			case f.Level == verdict.Closed: // the rule rejects all requests
 				t.Closed = append(t.Closed, line)
-			case f.Level != verdict.NotServed: // Findings such as "no route is made from it" are left out.
+			case f.Level != verdict.NotServed: // A NotServed finding, such as "no route is made from it", is not listed.
 				t.Notes = append(t.Notes, line)
 			}
 		}

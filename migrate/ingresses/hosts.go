@@ -81,8 +81,8 @@ func (t *translation) collectHosts(claims []*claim.Claim) []*host {
 	return slices.DeleteFunc(sorted, func(h *host) bool { return len(h.paths) == 0 })
 }
 
-// addPath adds a path to a host, unless an older Ingress has the same path. The migration report then gets a note, except if the path that
-// is left out is a default backend (a fallback). addPath does nothing for a nil path.
+// addPath adds a path to a host, unless an older Ingress has the same path. The migration report gets a note about such a duplicate, except
+// for a default backend (fallback). addPath does nothing for a nil path.
 func (t *translation) addPath(h *host, p path) {
 	if p.Path == nil {
 		return
@@ -171,7 +171,7 @@ func (t *translation) applyHostWideSettings(h *host) {
 func (h *host) aliasHost(c *claim.Claim, a claim.Alias) *host {
 	alias := *h
 	alias.name = a.Name
-	alias.secret.Name = "" // readTLS only looks for a certificate if the host has none
+	alias.secret.Name = "" // Otherwise readTLS, below, would keep the original host's certificate.
 	alias.passthrough = nil
 	// Use the alias's own certificate if spec.tls has one, and otherwise that of the host.
 	alias.readTLS(c)

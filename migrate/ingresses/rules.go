@@ -69,8 +69,8 @@ func (t *translation) convertPath(h *host, p path) []*framework.Rule {
 	}
 	if closedReason != "" {
 		addFinding(&t.Closed, p.ingress, "%s%s: %s", string(h.name), p.Value, closedReason)
-		// The framework, which generates the manifests, makes a rule fail closed if a field in the rule's From is marked as closed. From normally
-		// lists fields of the input. closeRule makes up one that has this mark.
+		// A rule's From lists the fields of the input from which the rule was made. If one of them is marked as closed, the generated manifest
+		// fails closed. closeRule makes up a field with that mark.
 		markedField := t.closeRule(p.ingress, closedReason)
 		return []*framework.Rule{{HTTPRouteRule: rule, Policies: policies, From: []framework.Field{markedField}}}
 	}
@@ -193,9 +193,8 @@ func convertRewrite(p path) *gatewayv1.HTTPPathModifier {
 	if group != strconv.Itoa(lastGroup) {
 		return nil
 	}
-	// Gateway API always keeps the slash that follows the prefix. For example, with the path "/api/(.*)", the target "/v2$1" turns /api/users
-	// into /v2users, and Gateway API cannot express that. So the slash must either be captured by the group, or be the last character of the
-	// target's fixed part.
+	// Gateway API always keeps the slash that follows the prefix. So the group must capture that slash, or the target's fixed part must end
+	// with one. For example, with the path "/api/(.*)", the target "/v2$1" turns /api/users into /v2users, which Gateway API cannot express.
 	slashIsCaptured := afterPrefix == "(.*)" || afterPrefix == "(/.*)"
 	if !slashIsCaptured && !strings.HasSuffix(fixedPart, "/") {
 		return nil

@@ -120,12 +120,12 @@ func Pods(ctx context.Context, proxy Proxy, built *compose.Result, objects *snap
 		}
 	}
 	var pods []Pod
-	// The upstream may have pods in several clusters, which may use the same pod IPs. So handle each cluster separately. A part has the name
-	// and the Kubernetes objects of one cluster, and part.upstream has only that cluster's peers.
-	for _, part := range splitByCluster(u, objects) {
-		endpoints := part.endpoints(key)
-		for _, pod := range slices.Concat(podsOfPeers(part.upstream, liveView, endpoints), nonPeerPods(built, part, endpoints)) {
-			pod.Cluster = part.name
+	// The upstream may have pods in several clusters, which may use the same pod IPs. So handle each cluster separately. cluster.upstream has
+	// only the peers in that cluster.
+	for _, cluster := range splitByCluster(u, objects) {
+		endpoints := cluster.endpoints(key)
+		for _, pod := range slices.Concat(podsOfPeers(cluster.upstream, liveView, endpoints), nonPeerPods(built, cluster, endpoints)) {
+			pod.Cluster = cluster.name
 			pods = append(pods, pod)
 		}
 	}
@@ -180,16 +180,16 @@ func podsOfPeers(u *model.Upstream, view luapush.UpstreamPeers, endpoints []snap
 }
 
 // nonPeerPods lists the Service's endpoints that are not peers, with the reason. A dual-stack pod is listed once.
-func nonPeerPods(built *compose.Result, part clusterPart, endpoints []snapshot.Endpoint) []Pod {
-	u := part.upstream
+func nonPeerPods(built *compose.Result, cluster clusterPart, endpoints []snapshot.Endpoint) []Pod {
+	u := cluster.upstream
 	isPeer := map[netip.Addr]bool{}
 	couldServe := map[netip.Addr]bool{}
 	for _, p := range u.Peers {
 		isPeer[p.Address.Addr()] = true
 	}
 	// couldServe gets the addresses of all pods that could serve the upstream, whether or not this host can reach them. built.Backends lists
-	// these by upstream and cluster. part.qualifier identifies the cluster, and is "" for the cluster that defines the routes.
-	if backend := built.Backends.Find(reach.BackendKey(u.ID, part.qualifier)); backend != nil {
+	// these by upstream and cluster. The qualifier is the cluster's name, or "" for the cluster that defines the routes.
+	if backend := built.Backends.Find(reach.BackendKey(u.ID, cluster.qualifier)); backend != nil {
 		for _, e := range backend.Endpoints {
 			couldServe[e.Address.Addr()] = true
 		}

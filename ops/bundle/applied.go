@@ -13,15 +13,16 @@ import (
 	"headgate/sync/assemble"
 )
 
-// collectState returns the routing state that the daemon has pushed to nginx, for the support bundle. The daemon has already replaced
-// secrets by digests. The state is redacted again, because those digests could confirm a guessed secret, and because an older daemon may
-// hide less. bundler.scrubber.hash replaces a secret with a placeholder such as "[secret 0a1b2c3d4e5f]".
+// collectState returns the routing state that the daemon has pushed to nginx, for the support bundle.
+//
+// The daemon has already replaced secrets by digests. The state is redacted again, because those digests could confirm a guessed secret,
+// and because an older daemon may hide less. Each secret becomes a placeholder such as "[secret 0a1b2c3d4e5f]".
 func collectState(ctx context.Context, bundler *collector) ([]byte, error) {
 	text, err := admin.Send(ctx, bundler.Config.RuntimeDir, admin.Request{Path: "/v1/applied?state"})
 	if err != nil {
 		return nil, err
 	}
-	// The state maps each entry's key, called a pointer, to its content and the hash of that content.
+	// The state maps each entry's key to its content and the hash of that content.
 	var objects map[string]struct {
 		Hash string
 		Body json.RawMessage
@@ -31,9 +32,9 @@ func collectState(ctx context.Context, bundler *collector) ([]byte, error) {
 		return nil, fmt.Errorf("read the daemon's state: %w", err)
 	}
 	var list []*luastate.Object
-	for _, pointer := range sortedKeys(objects) {
-		o := objects[pointer]
-		list = append(list, &luastate.Object{Key: pointer, Hash: o.Hash, Body: o.Body, Keep: o.Keep})
+	for _, key := range sortedKeys(objects) {
+		o := objects[key]
+		list = append(list, &luastate.Object{Key: key, Hash: o.Hash, Body: o.Body, Keep: o.Keep})
 	}
 	return luastate.Concealed(luastate.NewState(list...), bundler.scrubber.hash), nil
 }
@@ -43,9 +44,8 @@ func collectNginxConf(_ context.Context, bundler *collector) ([]byte, error) {
 	return nginxconf.Redacted(text, bundler.scrubber.hash), err
 }
 
-// safeAppliedPath matches the parts of the daemon's report of its applied configuration that hold no secrets. A part is named by its path
-// in the JSON, such as /config/Listeners. /options is not among them, because it has headers and snippets. The bundle's file config.txt
-// shows the safe options.
+// safeAppliedPath matches the JSON paths, such as /config/Listeners, that hold no secrets in the daemon's report of its applied
+// configuration. /options is not among them, because it has headers and snippets. The bundle's file config.txt shows the safe options.
 var safeAppliedPath = regexp.MustCompile(
 	`^/(version|luaBuild|identities|streams|leases|refusedPorts|takenUDP|layout/(?:Lua\w+|Modules|\w+Dir)|resolutions|ways|` +
 		`stateDir|lastGood|manifests|ingressNginx|problems|` +
@@ -68,8 +68,7 @@ func collectApplied(ctx context.Context, bundler *collector) ([]byte, error) {
 }
 
 // redactApplied replaces every string outside the safe paths with a hash. path is the JSON path of value, in which array indexes do not
-// appear. In the objects /pointers and /bodies, the names of the fields are redacted too, because they can contain hashes of secret
-// content.
+// appear.
 func (s *scrubber) redactApplied(path string, value any) any {
 	if safeAppliedPath.MatchString(path) {
 		return value
@@ -87,6 +86,8 @@ func (s *scrubber) redactApplied(path string, value any) any {
 		shown := make(map[string]any, len(value))
 		for name, inner := range value {
 			inner = s.redactApplied(path+"/"+name, inner)
+			// In two objects, the field names may contain hashes of secret content too. /pointers maps the key of each pushed object to the hash of
+			// its body, and /bodies maps each such hash to the body's size.
 			switch path {
 			case "/pointers":
 				name = luastate.ConcealedKey(name, s.hash)

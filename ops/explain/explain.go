@@ -368,9 +368,9 @@ func (e *explainer) addRoute() {
 		}
 	}
 	if routing.Route != nil && routing.Route.Type == fallbackMatchType && e.probeResult.Status == http.StatusNotFound {
-		// No rule has matched, so the router has chosen the fallback route. That route has no backend. It responds with 404, unless one of its
-		// annotations, such as a redirect, responds first. After a 404, it has played no part. So remove it from the probe's result, and this
-		// step and all later ones report that no rule matches.
+		// No rule has matched, so the router has chosen the fallback route. That route has no backend, and matters only if one of its annotations
+		// responds, for example with a redirect. The 404 shows that none did. So remove the route from the probe's result, which makes all later
+		// steps report that no rule matches.
 		routing.Route = nil
 	}
 	matched := routing.Route

@@ -14,11 +14,10 @@ import (
 
 // This file finds the listener that receives the request of `headgate explain URL`. The entry point is findListener.
 //
-// There are two kinds of listener. The "configured" listeners, e.Listeners, come from the host's configuration and serve Ingresses. Gateway
-// listeners are grouped by port. A port (model.Port) is an IP address and port number on which Gateways listen. It is Shared if Ingresses
-// are served there too. port.Listeners maps each hostname pattern to the ID of its Gateway listener.
+// The "configured" listeners, e.Listeners, come from the host's configuration and serve Ingresses. Gateway listeners are grouped by port
+// (model.Port), which is an IP address and port number, such as 192.0.2.10:443. A port is Shared if Ingresses are served there too.
 //
-// In the explainer, e.input is the user's request, and e.Result is the built configuration, which is nil before the first build.
+// e.input is the user's request, and e.Result is the built configuration, which is nil before the first build.
 
 // hostMatch ranks how specifically a port serves a hostname, from worst to best.
 //
@@ -55,7 +54,7 @@ func hostPatterns(name string) iter.Seq[model.HostName] {
 // that name is created later. port.Kept holds the pins, by hostname pattern.
 func (e *explainer) pinnedListener(port *model.Port, name string) (id model.ListenerID, pattern model.HostName) {
 	// A pin on *.example.com does not take shop.example.com from a listener or an Ingress with exactly that name. So stop at the most specific
-	// pattern that anything uses, and return its pin, which may be "".
+	// pattern that has a pin, a listener or an Ingress, and return its pin, which may be "".
 	for pattern := range hostPatterns(name) {
 		pinnedID := port.Kept[pattern]
 		servedByIngress := port.Shared && pattern.Covers(name) && findIngressHost(e.Result.Model.Hosts, string(pattern)) != nil
@@ -191,18 +190,18 @@ func (e *explainer) guessGatewayPort(scheme model.Scheme) *model.Port {
 	}
 	wantedNumber := cmp.Or(e.input.port, defaultPort(scheme))
 	bestPort := e.bestGatewayPort(ports, name, wantedNumber)
-	// A destination address from the user can rule out the configured listeners. It does so if only Gateways use that address, or if bestPort
-	// has the wanted port number on it.
+	// A configured listener might serve the request instead of bestPort. The user's destination address rules that out if only Gateways use
+	// the address, or if bestPort is exactly the wanted address and port number.
 	matchesAddressAndNumber := e.input.destination.IsValid() && bestPort.Address.Port() == wantedNumber
-	fixedByAddress := e.targetsGatewayOnlyAddress() || matchesAddressAndNumber
+	mustBeGateway := e.targetsGatewayOnlyAddress() || matchesAddressAndNumber
 	chosenListener, _ := e.listenerOf(bestPort, name)
 	bestMatch := e.gatewayHostMatch(bestPort, name)
 	if bestPort.Shared && bestMatch == routeNamesHost && e.ingressHostMatch(bestPort, name) == routeNamesHost {
 		e.addHint("%s has routes for this host, but on %s an Ingress goes first", chosenListener.Describe(), bestPort.Address)
 	}
-	// Otherwise, prefer a configured listener if the Ingresses match the hostname at least as well as bestPort does.
+	// Unless the address has ruled them out, prefer the configured listeners if the Ingresses match the hostname at least as well as bestPort.
 	_, hasConfiguredListener := e.input.chooseListener(e.Listeners)
-	if hasConfiguredListener && !fixedByAddress && e.ingressHostMatch(bestPort, name) >= bestMatch {
+	if hasConfiguredListener && !mustBeGateway && e.ingressHostMatch(bestPort, name) >= bestMatch {
 		const noGatewayListener = "" // None is chosen, so the hint may name any Gateway listener.
 		e.hintAtOtherAddresses(ports, noGatewayListener, wantedNumber, bestMatch)
 		return nil
@@ -214,8 +213,8 @@ func (e *explainer) guessGatewayPort(scheme model.Scheme) *model.Port {
 	return bestPort
 }
 
-// bestGatewayPort returns the port that matches the hostname best. Ports with the wanted number, such as 443, go before those with another
-// number, such as 8443, even if their match is worse. They lose that advantage only if their match is no better than catchAllListener.
+// bestGatewayPort returns the port that matches the hostname best. A port with the wanted number, such as 443, beats one with another
+// number, such as 8443, even if its match is worse. For that, it needs a better match than catchAllListener.
 func (e *explainer) bestGatewayPort(ports []*model.Port, name string, wantedNumber uint16) *model.Port {
 	byMatch := func(a, b *model.Port) int {
 		return cmp.Compare(e.gatewayHostMatch(a, name), e.gatewayHostMatch(b, name))

@@ -40,7 +40,7 @@ func (e *explainer) addOutcome() {
 	case routing.Route == nil && e.Status == http.StatusOK: // The gateway has responded with 200 itself, before any route was matched.
 		e.Outcome = DirectResponse
 		e.Hints = append(e.Hints, routing.Notes...)
-	case routing.Host == nil && len(routing.Notes) > 0: // A rule for all hosts stopped the request.
+	case routing.Host == nil && len(routing.Notes) > 0: // A filter that applies to all hosts has stopped the request.
 		e.explainFilterResponse(routing.Notes[0])
 	case routing.ListenerRefusal != "":
 		e.explainListenerRefusal()
@@ -59,7 +59,8 @@ func (e *explainer) addOutcome() {
 func (e *explainer) explainResponseOfRoute() {
 	routing := e.probeResult.Router
 	switch {
-	case routing.Route.RejectedForProtection: // e.Source is then the object that protects the path, not the one whose rule has matched.
+	case routing.Route.RejectedForProtection:
+		// For example, an HTTPRoute requires a login for /admin, but a public Ingress has won the hostname. e.Source is then the HTTPRoute.
 		e.Reason = RouteUnavailable
 		e.Why = "the " + e.Source.Kind + " restricts access to this request, but the route of another object would serve it without that check"
 	case routing.Route.Unavailable:
@@ -72,7 +73,8 @@ func (e *explainer) explainResponseOfRoute() {
 		e.Reason = Ambiguous
 		e.Why = routing.Ambiguity
 		e.addHint("have the client send the URL in its plain form, or give both paths the same checks")
-	// CheckedClientIP is set if the route has an IP allow-list. A 403 is blamed on that list unless the list is known to admit the client.
+	// CheckedClientIP is the client IP that the route's IP allow-list has checked, or "" without such a list. A 403 is blamed on the list,
+	// unless the list is known to admit that IP.
 	case e.Status == http.StatusForbidden && routing.CheckedClientIP != "" && !e.allowListAdmits(routing.CheckedClientIP):
 		e.explainClientRefused(routing.CheckedClientIP)
 	case e.Status == http.StatusRequestEntityTooLarge:

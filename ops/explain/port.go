@@ -97,12 +97,11 @@ func (e *explainer) findPortOwner() (*model.Stream, *model.Listener) {
 	// StreamsWithoutEndpoints are left out of the model until they have endpoints. Include them, so that the user learns why they
 	// are not served.
 	for _, s := range slices.Concat(e.Result.Model.Streams, e.Result.StreamsWithoutEndpoints) {
-		isTLSRoute := len(s.ServerNames) > 0 // explainConnection handles TLSRoutes separately
+		isTLSRoute := len(s.ServerNames) > 0 // Only a TLSRoute has a list of names. explainConnection handles TLSRoutes.
 		if s.Transport != e.input.transport || !e.socketReceivesQuery(s.Address) || isTLSRoute {
 			continue
 		}
-		// ServerNames, above, lists the hostnames of a TLSRoute. A stream that has only the single ServerName is an Ingress with ssl-passthrough.
-		isIngressPassthrough := s.ServerName != ""
+		isIngressPassthrough := s.ServerName != "" // A single name without that list means an Ingress with ssl-passthrough.
 		hasExactAddress := !isIngressPassthrough && s.Address.Addr() == address
 		if hasExactAddress || strings.EqualFold(string(s.ServerName), e.input.urlHost) {
 			return s, nil

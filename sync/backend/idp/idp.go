@@ -72,7 +72,7 @@ func New(file string, log *slog.Logger) *Cache {
 }
 
 // Want sets the providers to refresh, and the upstreams through which they are reached. Both come from the same build.
-// model.Shared is the model's wrapper for any value that several routes use. Here, each must hold a provider.Provider. Want never blocks.
+// The Value of each element of providers must be a provider.Provider. Want never blocks.
 func (c *Cache) Want(providers []*model.Shared, upstreams sorted.List[*model.Upstream]) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -174,9 +174,11 @@ func (c *Cache) syncJobs(ctx context.Context, running *sync.WaitGroup, jobs map[
 	}
 }
 
-// needsImmediateRefresh reports whether the trusted CAs have changed, or a previously refused server is now allowed.
-// Each of the provider's Servers has either an Upstream to connect to, or a RefusalReason such as a forbidden address.
-// A server that is only in after does not count. It was added because a running fetch asked for it, so fetching again could go on forever.
+// needsImmediateRefresh reports whether the trusted CAs have changed, or a previously refused server is now allowed. Each of the provider's
+// Servers has either an Upstream to connect to, or a RefusalReason such as a forbidden address.
+//
+// A server that is new in after does not count. A running fetch has asked for it, and if each such request caused another fetch, that could
+// go on forever.
 func needsImmediateRefresh(before, after *provider.Fetch) bool {
 	for origin, server := range before.Servers {
 		if server.RefusalReason != "" && after.Servers[origin].Upstream != "" {

@@ -22,7 +22,7 @@ import (
 )
 
 // probeTimeout allows for one retransmitted SYN, which the kernel sends after 1 s. A blocked network path is marked as down after 3.4 s:
-// two timeouts, plus the pause between the two probes.
+// two timeouts of 1.2 s, plus a pause of 1 s between the two probes.
 const (
 	probeTimeout      = 1200 * time.Millisecond
 	failuresUntilDown = 2 // consecutive failed probes that mark a path as down
@@ -176,8 +176,8 @@ func (m *Manager) ProbeServices(paths func() []reach.ServicePath, snat reach.SNA
 // ServiceVerdicts returns the probe results of all Services.
 func (m *Manager) ServiceVerdicts() []reach.ServiceVerdict { return m.serviceProber.Verdicts() }
 
-// MarkApplied records that the proxy has received the endpoints of the last plan. It then tells the VIP process about the newly unreachable
-// networks, which executePlan has held back. The VIP process aborts the connections to them; see holdBackNewUnreachable.
+// MarkApplied records that the proxy has received the endpoints of the last plan. Only now is it safe to tell the VIP process about newly
+// unreachable networks. That process aborts the connections to them, and the proxy must not retry these on the same endpoints.
 func (m *Manager) MarkApplied() {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -25,7 +25,7 @@ type Validator struct {
 	Test func(context.Context, nginxproc.Conf) error
 }
 
-// Result is the outcome of Accept. A Set is a sorted list of files.
+// Result is the outcome of Accept.
 //
 // A file is "unusable" if nginx rejects both its current and its last good version. That happens, for example, when the nginx module for
 // one of its directives has been uninstalled.
@@ -47,7 +47,7 @@ func (v Validator) Accept(ctx context.Context, lastGood Set) Result {
 	if len(onDisk) == 0 || v.Validate(ctx, onDisk) == nil {
 		return Result{Files: onDisk, LastGood: onDisk, Refused: refused}
 	}
-	// Some file is invalid. Find a set that nginx accepts, normally the last good set, and then try the changes one by one.
+	// Some file is invalid. Start from a set that nginx accepts, normally the last good set, and then try the changes one by one.
 	accepted := lastGood
 	if err := v.Validate(ctx, lastGood); err != nil {
 		if len(lastGood) == 0 || v.Validate(ctx, nil) != nil {
@@ -60,11 +60,11 @@ func (v Validator) Accept(ctx context.Context, lastGood Set) Result {
 		accepted = nil // the last good set has become invalid, for example because a module was removed, so start from no files
 	}
 	accepted, reasons := v.applyChanges(ctx, accepted, changedFiles(accepted, onDisk))
-	// If we had to start from no files, a file whose current version is invalid is now missing. Its last good version may still work, so try
-	// that.
-	accepted, _ = v.applyChanges(ctx, accepted, withoutAcceptedVersion(lastGood, onDisk, accepted))
+	// If we had to start from no files, a file whose current version is invalid is now missing. Try the last good version of each missing
+	// file. The files that are still missing after that are unusable.
+	accepted, _ = v.applyChanges(ctx, accepted, lastGoodOfMissingFiles(lastGood, onDisk, accepted))
 	result := Result{Files: accepted, LastGood: accepted, Refused: append(refused, reasons...)}
-	unusable := withoutAcceptedVersion(lastGood, onDisk, accepted)
+	unusable := lastGoodOfMissingFiles(lastGood, onDisk, accepted)
 	for _, file := range unusable {
 		replacement, effect, needed := fallbackFor(file) // a replacement is needed if the file restricts access
 		if needed {
@@ -76,8 +76,8 @@ func (v Validator) Accept(ctx context.Context, lastGood Set) Result {
 	return result
 }
 
-// withoutAcceptedVersion returns those files of lastGood that still exist on disk, but of which no version is accepted.
-func withoutAcceptedVersion(lastGood, onDisk, accepted Set) Set {
+// lastGoodOfMissingFiles returns the last good version of each file that still exists on disk, but is missing from accepted.
+func lastGoodOfMissingFiles(lastGood, onDisk, accepted Set) Set {
 	return slices.DeleteFunc(slices.Clone(lastGood), func(file nginxconf.Include) bool { return accepted.has(file) || !onDisk.has(file) })
 }
 

@@ -59,9 +59,11 @@ func (p *Proxy) HandOver(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// findUpgradePair returns the two masters of an upgrade in progress. The new master is a child of the old master. p.master, the master that
-// this process tracks, may be either of them. The other one must belong to this proxy too, and must have a worker that accepts requests.
-// Otherwise it is too early for the handover (the new master has no worker yet), or the handover is over (the old master has none left).
+// findUpgradePair returns the two masters of an upgrade in progress. The new master is a child of the old master, and p.master may be
+// either of them.
+//
+// The master that is not p.master must have a worker that accepts requests. If the new master has none yet, it is too early for the
+// handover. If the old master has none left, the handover is over.
 func (p *Proxy) findUpgradePair() (oldMaster, newMaster process, ok bool) {
 	// If the tracked master is the old one, the new master is among its children.
 	for _, pid := range hostprocess.ByPID(p.master.pid).Children() {

@@ -16,10 +16,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// inheritedSockets holds copies of the listening sockets of old nginx workers. These are usually orphans, whose master process has died. A
-// new master inherits the sockets, so that no connection is refused while the workers are replaced. Binding the addresses anew would leave
-// a gap of 20–60 ms. The descriptors are passed in the environment variable NGINX, as in a binary upgrade
-// (https://nginx.org/en/docs/control.html#upgrade).
+// inheritedSockets holds copies of the listening sockets of old nginx workers. These workers are usually orphans, whose master process has
+// died. A new master inherits the sockets, so that no connection is refused while the workers are replaced. Binding the addresses anew
+// would leave a gap of 20–60 ms.
+//
+// The descriptors are passed in the environment variable NGINX, as in a binary upgrade (https://nginx.org/en/docs/control.html#upgrade).
 type inheritedSockets struct {
 	files   []*os.File
 	workers []process // the workers from which the sockets were copied
@@ -100,7 +101,7 @@ func (s *inheritedSockets) copyFrom(worker process, seen map[string]bool) error 
 // procLink is the target of the descriptor's link in /proc, such as "socket:[4711]".
 func inheritanceKey(fd int, procLink string) string {
 	address := listeningAddressOf(fd)
-	if address == "" && isUDPListener(fd) {
+	if address == "" && isUDPListener(fd) { // A UDP socket never counts as listening, so it has no address here.
 		// Each worker has its own UDP socket for the same address, and the kernel keeps delivering packets to all of them. So all must
 		// be inherited, and the inode number in the link makes their keys differ.
 		return "udp " + procLink

@@ -17,8 +17,8 @@ func (*Proxy) Free(addr netip.AddrPort) bool { return tryBind(addr) == nil }
 // Unavailable returns a message that says why nginx cannot listen on a TCP address. The message is empty if the address is free, or if
 // nginx already listens on it.
 //
-// heldByService is true if the address belongs to a process in another systemd unit, which will want the address again after a restart.
-func (p *Proxy) Unavailable(addr netip.AddrPort) (reason string, heldByService bool) {
+// heldByOtherUnit is true if the address belongs to a process in another systemd unit, which will want the address again after a restart.
+func (p *Proxy) Unavailable(addr netip.AddrPort) (reason string, heldByOtherUnit bool) {
 	reason, _ = p.examinePort(addr)
 	if reason == "" {
 		return "", false
@@ -29,7 +29,7 @@ func (p *Proxy) Unavailable(addr netip.AddrPort) (reason string, heldByService b
 }
 
 // examinePort makes one check for Unavailable, and has the same results.
-func (p *Proxy) examinePort(addr netip.AddrPort) (reason string, heldByService bool) {
+func (p *Proxy) examinePort(addr netip.AddrPort) (reason string, heldByOtherUnit bool) {
 	err := tryBind(addr)
 	switch {
 	case err == nil:
@@ -67,10 +67,10 @@ func (p *Proxy) examinePort(addr netip.AddrPort) (reason string, heldByService b
 		addr, heldAddress), false
 }
 
-// InUse checks a TCP address whose connections headgate wants to forward to a Service. If another program listens there, InUse returns
-// a message that names it. It ignores loopback sockets, because loopback traffic is not forwarded. It also ignores headgate's own
-// processes, which give up the port.
-func (p *Proxy) InUse(addr netip.AddrPort) (reason string, heldByService bool) {
+// InUse checks a TCP address whose connections headgate wants to forward to a Service. If another program listens there, InUse returns a
+// message that names it, and heldByOtherUnit as for Unavailable. It ignores loopback sockets, because loopback traffic is not forwarded. It
+// also ignores headgate's own processes, which give up the port.
+func (p *Proxy) InUse(addr netip.AddrPort) (reason string, heldByOtherUnit bool) {
 	if tryBind(addr) == nil {
 		return "", false
 	}
@@ -99,9 +99,9 @@ func (h Holder) mayBeStreamProcess() bool {
 }
 
 // describeConflict returns the results of Unavailable for an address on which another process, the holder, listens.
-func describeConflict(addr netip.AddrPort, holder Holder) (reason string, heldByService bool) {
-	heldByService = holder.Unit != "" && holder.Unit != unitOf(os.Getpid())
-	return fmt.Sprintf("%s is taken by %s on an edge host; write another port", addr, holder), heldByService
+func describeConflict(addr netip.AddrPort, holder Holder) (reason string, heldByOtherUnit bool) {
+	heldByOtherUnit = holder.Unit != "" && holder.Unit != unitOf(os.Getpid())
+	return fmt.Sprintf("%s is taken by %s on an edge host; write another port", addr, holder), heldByOtherUnit
 }
 
 // tryBind binds a socket to the address, with the same socket options as nginx, and closes the socket again. It does not call listen, so it

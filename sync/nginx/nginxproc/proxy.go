@@ -75,8 +75,8 @@ type Config struct {
 	ReloadTimeout time.Duration
 	// StopTimeout is how long open requests may take when nginx is stopped; 0 means 5 s.
 	StopTimeout time.Duration
-	// PIDFile is passed on nginx's command line. Leave it empty if nginx.conf has a pid directive. With the command line, nginx -t can be
-	// given another PID file, so that a user who cannot write the real file can still test a configuration.
+	// PIDFile is passed on nginx's command line. Leave it empty if nginx.conf has a pid directive. The command line has an advantage: nginx -t
+	// can get another PID file, so a user who cannot write the real one can still test a configuration.
 	PIDFile string
 	// ProxyDir is a folder that nginx's user can write. Set it only if this process runs as a different user. nginx -t then keeps its files
 	// out of that folder. Otherwise nginx's user could plant a symlink there, which nginx -t would follow with the rights of this process.
@@ -104,9 +104,8 @@ type Observer interface {
 var ErrNotRunning = errors.New("nginx is not running: start it (in external mode its unit does), or set proxy.mode: managed")
 
 // ErrSocketGone means that the file of the control socket was deleted while an external nginx is running. Only a restart recreates the
-// file, because a reload reuses the existing sockets.
-//
-// The error's text has only the remedy. findUsableMaster wraps the error, and puts the description of the problem in front.
+// file, because a reload reuses the existing sockets. The text is only the remedy, because findUsableMaster puts "the control socket … is
+// gone: " in front of it.
 var ErrSocketGone = errors.New("systemctl restart headgate-proxy, or restart nginx in whatever way it was started")
 
 // Proxy is the local nginx. Its methods are safe for concurrent use. Apply, Test, Resume and a restart by Run never overlap.

@@ -68,8 +68,8 @@ func (p *Proxy) stopStrays(ctx context.Context) error {
 		}
 	}
 	orphans, err := p.findOrphans()
-	// If the current master is dying right now, its workers must keep serving. findOrphans lists them, because a dying process loses its
-	// title, and so does not count as a master. Their parent PID is still that of p.master, so use it to take them off the list.
+	// Spare the workers of the current master. If it is dying right now, it has lost its process title, so findOrphans takes its workers for
+	// orphans. But they must keep serving.
 	orphans = slices.DeleteFunc(orphans, func(o process) bool { return o.parent == p.master.pid })
 	if err != nil || len(orphans) == 0 || !hasActiveWorker(p.master) {
 		return err

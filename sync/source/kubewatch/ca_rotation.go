@@ -41,8 +41,8 @@ type learnedCABundle struct {
 	// administrator installs a kubeconfig for another cluster, the hash differs, and Bundle is no longer trusted.
 	ClusterHash string `json:"anchor"`
 	Bundle      string `json:"bundle"`
-	// KubeconfigHashAtRotation is the hash of the whole kubeconfig that was in use when the cluster added a CA. The connection's health
-	// reports the rotation until that kubeconfig has been replaced.
+	// KubeconfigHashAtRotation is the hash of the whole kubeconfig that was in use when the cluster added a CA. As long as the kubeconfig
+	// still has this hash, Health.CARotated is true.
 	KubeconfigHashAtRotation string `json:"rotatedUnder,omitempty"`
 }
 
@@ -163,7 +163,7 @@ func (k *knownServers) predatesRotation(file loadedKubeconfig) bool {
 // followCARotation polls the bundle until ctx ends. When the trusted CAs change, it requests a new session (client and informers).
 func (s *Source) followCARotation(ctx context.Context, sess *session) {
 	namespace := OwnNamespace(sess.restConfig)
-	if namespace == "" || !s.config.SaveServers { // SaveServers allows this process to save what it learns.
+	if namespace == "" || !s.config.SaveServers { // Only a process that may save what it learns follows a rotation.
 		return
 	}
 	sessionInUse := await(ctx, sess.inUse) // Wait until the snapshots come from this session.

@@ -50,17 +50,17 @@ func versionsOf(ctx context.Context, client kubernetes.Interface, kind snapshot.
 // isServed reports whether the API server serves kind.Version. If discovery fails without a definite result, the kind is assumed to
 // exist.
 //
-// kind.RequiredSibling can name a second resource that must be served too. Calico needs this, because either of two things can serve its
-// API group. headgate reads Calico's CRDs, but not Calico's aggregated API server, which only mirrors other objects. The CRDs include the
-// resource "ipamblocks", and the aggregated server does not.
+// kind.RequiredSibling can name a second resource that must be served too. This tells two installations of Calico apart, which serve the
+// same API group. With CRDs, the group includes the resource "ipamblocks", and headgate reads it. With Calico's aggregated API server, the
+// group lacks that resource and only mirrors other objects, so headgate ignores it.
 func isServed(ctx context.Context, client kubernetes.Interface, kind snapshot.Kind) bool {
 	var served metav1.APIResourceList
 	if err := discover(ctx, client, &served, kind.Group, kind.Version); err != nil {
 		if apierrors.IsNotFound(err) {
 			return false
 		}
-		// After any other error, assume that the kind exists. The exception is a 503 for a kind like Calico's while the main API server is ready.
-		// The main server would answer for its own CRDs, so the group must belong to an aggregated API server that is down.
+		// After any other error, assume that the kind exists. The exception is a 503 for a kind with a RequiredSibling while the main API server
+		// is ready. That server would answer for its own CRDs, so the 503 must come from an aggregated API server that is down.
 		isAggregated := kind.RequiredSibling != "" && apierrors.IsServiceUnavailable(err) &&
 			checkReady(ctx, client.Discovery().RESTClient()) == nil
 		return !isAggregated

@@ -39,8 +39,8 @@ func (s *Source) Observed(kind string, key snapshot.Key) *snapshot.ObservedStatu
 	return t.statuses[objectID{kind, key}]
 }
 
-// addGatewayKinds registers in s.gatewayKinds the kinds that are watched only after a GatewayClass of headgate appears. The watches then
-// never stop, because headgate must still remove its statuses after the last such class is deleted.
+// addGatewayKinds registers in s.gatewayKinds the kinds that are watched only after a GatewayClass of headgate appears. Once started, the
+// watches never stop, because headgate must still remove its statuses after the last such class is deleted.
 func (s *session) addGatewayKinds(config Config) {
 	if !slices.Contains(config.Features, snapshot.GatewayClasses) {
 		return
@@ -85,14 +85,14 @@ func (t *tables) usesGateways(s *snapshot.Snapshot) bool {
 	return t.adoption.Gateways || s.UsesGateways(t.controllers...)
 }
 
-// observe replaces the status of an object; nil removes it.
-func (t *tables) observe(id objectID, status *snapshot.ObservedStatus) {
+// storeStatus replaces the status of an object; nil removes it.
+func (t *tables) storeStatus(id objectID, status *snapshot.ObservedStatus) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.setStatus(id, status)
 }
 
-// setStatus is like observe, but the caller holds t.mu.
+// setStatus is like storeStatus, but the caller holds t.mu.
 func (t *tables) setStatus(id objectID, status *snapshot.ObservedStatus) {
 	switch status {
 	case t.statuses[id]: // unchanged
@@ -131,19 +131,18 @@ func (t *tables) isWithheld(kind snapshot.Kind) bool {
 }
 
 // holdsRoutesBack reports whether routes must be withheld because the given kind of policy has not been listed yet. Routes always wait for
-// BackendTLSPolicies. They wait for another product's policies while those are loading or their list fails, both of which have the cause
-// Failed. They do not wait if RBAC forbids reading them. The caller holds t.mu.
+// BackendTLSPolicies. They also wait for another product's policies, unless RBAC forbids reading those. The caller holds t.mu.
 func (t *tables) holdsRoutesBack(kind snapshot.Kind) bool {
-	// t.unread holds, for each kind that cannot be read, the reason why.
-	failedPolicy := kind.Feature == snapshot.ForeignPolicies && t.unread[kind.Name].Cause == snapshot.Failed
-	routesNeedIt := kind.Name == tlsPolicyKind || failedPolicy
+	// t.unread says why a kind cannot be read. The cause Failed covers both a failing list and a list that is still loading.
+	isAwaitedForeignPolicy := kind.Feature == snapshot.ForeignPolicies && t.unread[kind.Name].Cause == snapshot.Failed
+	routesNeedIt := kind.Name == tlsPolicyKind || isAwaitedForeignPolicy
 	return routesNeedIt && !t.knownKinds[kind.Name]
 }
 
 // gatewayFaults returns a fault for each kind that Gateways need but that cannot be read. It returns nil if headgate serves no
 // Gateways. The caller holds t.mu.
 func (t *tables) gatewayFaults() (faults []snapshot.Fault) {
-	if !t.adoption.Gateways && !t.lists.UsesGateways(t.controllers...) { // t.lists holds the objects of the last snapshot.
+	if !t.adoption.Gateways && !t.appliedObjects.UsesGateways(t.controllers...) {
 		return nil
 	}
 	for _, kind := range t.kinds {

@@ -25,8 +25,8 @@ import (
 )
 
 const (
-	// pollInterval and pollTimeout decide how soon an unresponsive API server is noticed: within their sum. After a further delay
-	// (handoverDelay in vip/speaker), this host hands its virtual IPs to a healthier host. Keep two rules when you change these values:
+	// An unresponsive API server is noticed within pollInterval + pollTimeout. After a further delay (handoverDelay in vip/speaker), this host
+	// hands its virtual IPs to a healthier host. Keep two rules when you change these values:
 	//   - handoverDelay must exceed pollInterval.
 	//   - pollInterval + pollTimeout + handoverDelay must stay well below the 15 s that such a handover may take.
 	pollInterval  = 3 * time.Second
@@ -86,15 +86,15 @@ func (h *healthMonitor) currentHealth() Health {
 func (h *healthMonitor) run(ctx context.Context, client rest.Interface) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	// recovering is set from any failure until onRecovery succeeds. outage is set if the server counted as unhealthy during that time.
-	recovering, outage := false, false
+	// recoveryIsDue is set from any failure until onRecovery succeeds. wasUnhealthy is set if the server counted as unhealthy meanwhile.
+	recoveryIsDue, wasUnhealthy := false, false
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-timer.C:
 		case <-h.pollNow: // An informer's request has failed, so onRecovery is due even if the poll succeeds.
-			recovering = true
+			recoveryIsDue = true
 		}
 		err := checkReady(ctx, client)
 		if ctx.Err() != nil {
@@ -104,15 +104,15 @@ func (h *healthMonitor) run(ctx context.Context, client rest.Interface) {
 		succeeded := h.recordPoll(err)
 		if !succeeded {
 			h.onPollFailure()
-			recovering = true
-			outage = outage || !h.currentHealth().Healthy
-		} else if recovering {
-			recovered := h.onRecovery(ctx, outage)
+			recoveryIsDue = true
+			wasUnhealthy = wasUnhealthy || !h.currentHealth().Healthy
+		} else if recoveryIsDue {
+			recovered := h.onRecovery(ctx, wasUnhealthy)
 			if recovered {
-				recovering, outage = false, false
+				recoveryIsDue, wasUnhealthy = false, false
 			}
 		}
-		if recovering {
+		if recoveryIsDue {
 			wait = retryInterval
 		}
 		timer.Reset(wait)

@@ -204,7 +204,7 @@ func (h *handler) OnUpdate(before, in any) {
 		h.tables.put(o)
 		h.notifyChanged()
 	} else if o.status != nil { // Only the status may have changed, which needs no new snapshot.
-		h.tables.observe(o.id, o.status) // stores only the status
+		h.tables.storeStatus(o.id, o.status)
 	}
 }
 

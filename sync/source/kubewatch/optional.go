@@ -51,6 +51,7 @@ func (s *session) newOptionalKind(kind snapshot.Kind, config Config) *optionalKi
 // markPending marks the kind as unread until it is listed. Without the mark, a snapshot would claim that it has no objects.
 func (o *optionalKind) markPending() { o.session.tables.markUnread(notListedYet(o.kind)) }
 
+// notListedYet is the mark of a kind that is still loading. There is no separate cause for that, so it uses Failed.
 func notListedYet(kind snapshot.Kind) snapshot.Unread {
 	return snapshot.Unread{Kind: kind.Name, Cause: snapshot.Failed, Message: "the API server has not listed the " + kind.Resource + " yet"}
 }
@@ -187,9 +188,9 @@ func (o *optionalKind) versionToWatch(ctx context.Context) string {
 	if version != "" {
 		return version
 	}
-	// The kind seems to be missing. But an API server that is still starting does not know its CRDs yet, and trusting its response could
-	// remove routes or their policies. So a ready server must confirm the absence, unless it was known before, or no route depends on the
-	// kind.
+	// The kind seems to be missing. But an API server that is still starting does not know its CRDs yet, and trusting it could remove routes
+	// or their policies. That is no risk if the kind was absent before, or if no route depends on it. Otherwise a ready server must confirm
+	// the absence.
 	wasAbsentBefore := o.session.tables.unreadCause(o.kind.Name) == snapshot.NotInstalled
 	if wasAbsentBefore || !o.routesDependOnKind() {
 		return ""
@@ -201,8 +202,7 @@ func (o *optionalKind) versionToWatch(ctx context.Context) string {
 }
 
 // routesDependOnKind reports whether the kind can affect the routes that headgate serves at present. EdgePolicies and other products'
-// middlewares (ForeignFilters) always can, because Ingresses use them too. The other kinds of canAffectRoutes matter only while Gateway API
-// is in use.
+// middlewares (ForeignFilters) always can, because Ingresses use them too. A kind such as HTTPRoute can only while Gateway API is in use.
 func (o *optionalKind) routesDependOnKind() bool {
 	usableByIngresses := o.kind.Name == snapshot.KindEdgePolicy || o.kind.Feature == snapshot.ForeignFilters
 	return canAffectRoutes(o.kind) && (usableByIngresses || o.session.readsGateways())

@@ -61,9 +61,9 @@ func (s *session) startGrants(ctx context.Context) *secretGrants {
 	}
 	s.log.Info("Secrets are read only in the namespaces that are granted")
 	ctx = context.WithValue(ctx, optionalRequest{}, true) // Failures of these requests do not count as a fault of the connection.
-	// Begin with the namespaces in which the previous session had Secrets, those of the Secrets that the daemon has asked for by name, and
-	// those that are likely to have certificates. Some of these keys have no name. That is fine, because a wanted Secret only makes its
-	// namespace a wanted scope.
+	// Begin with three groups of namespaces: those in which the previous session had Secrets, those of the Secrets that the daemon has asked
+	// for by name, and those that are likely to have certificates. Some of these keys have only a namespace, which is all that
+	// setWantedSecrets needs.
 	likelyNamespaces := likelySecretNamespaces(s.tables.snapshot())
 	g.setWantedSecrets(slices.Concat(s.previousSecretNamespaces, s.namedSecrets.wantedNow(), likelyNamespaces))
 	// Check again and again until every scope is either watched or forbidden.
@@ -101,8 +101,9 @@ func (g *secretGrants) needsGrant(namespace string) bool {
 }
 
 // setWantedSecrets sets the Secrets that objects reference, and makes their namespaces the wanted scopes. readable lists the Secrets that
-// may be read. allDecided is false while the API server has not yet allowed or denied some wanted scope. It may be called on a nil g, which
-// means that no list of Secrets was denied, and that every Secret is readable.
+// may be read. allDecided is false while the API server has not yet allowed or denied some wanted scope.
+//
+// g is nil if no list of Secrets was denied. Every Secret is then readable.
 func (g *secretGrants) setWantedSecrets(secrets []snapshot.Key) (readable []snapshot.Key, allDecided bool) {
 	if g == nil {
 		return secrets, true

@@ -54,7 +54,7 @@ func (l *secretList) isGivenUp() bool {
 	}
 }
 
-// settled reports whether the initial list has completed or has been given up.
+// settled reports whether the informer's initial list has completed or, for Secrets, has been given up.
 func (r requiredInformer) settled() bool { return cache.IsDone(r.initialList) || r.secrets.isGivenUp() }
 
 // runRequiredInformer runs an informer until ctx ends. It stops an informer for Secrets as soon as its list is given up, because retrying a
@@ -73,7 +73,7 @@ func (s *session) runRequiredInformer(ctx context.Context, informer requiredInfo
 }
 
 // confirmRefusal gives up a list if an access review confirms the 403. An API server that is starting denies everything until it has loaded
-// its RBAC roles. That cannot mislead this check, because it runs only after the other kinds have been listed successfully.
+// its RBAC roles. But the other kinds have been listed successfully by now, so the server is past that stage.
 func (s *session) confirmRefusal(ctx context.Context, l *secretList) {
 	if allowed, err := s.mayReadSecrets(ctx, l.scope); err == nil && !allowed {
 		close(l.givenUp)

@@ -121,7 +121,7 @@ func newSession(
 		writePermissions:  config.Writes,
 		configuredSecrets: config.Secrets,
 	}
-	s.tables.lists.Kubeconfig = kubeconfig.path // Each snapshot names the kubeconfig that it comes from.
+	s.tables.appliedObjects.Kubeconfig = kubeconfig.path // Each snapshot names the kubeconfig that it comes from.
 	s.health = newHealthMonitor(s.log, kubeconfig.path)
 	s.health.onRecovery = s.detectRewind // After a failure, check whether etcd was restored from a backup.
 	s.health.recordFault = func(reason string) {
@@ -291,8 +291,8 @@ func (s *session) awaitSync(ctx context.Context) {
 	markIdentified := sync.OnceFunc(func() { close(identified) })
 	s.running.Go(func() { s.followIdentity(ctx, markIdentified) })
 	s.awaitOptionals(ctx, s.optionals)
-	// Start the watches on Gateway API and on other products' filters, if they are needed. The arrival of a GatewayClass has usually started
-	// the former already. But no such class arrives if headgate only serves the Gateways of another controller.
+	// Start the watches on Gateway API and on other products' filters, if they are needed. Usually, the arrival of headgate's GatewayClass has
+	// already started the Gateway API watches. But there is no such class if headgate only serves the Gateways of another controller.
 	s.startNeededWatches()
 	if s.readsGateways() {
 		s.awaitOptionals(ctx, s.gatewayKinds.kinds)

@@ -61,8 +61,8 @@ type Config struct {
 	MetalLBNamespace string
 	// ConfigMaps are always read, by name. Until one is read or found missing, snapshots hold a placeholder for it.
 	ConfigMaps []snapshot.Key
-	// Lease is the leader-election Lease of the headgate hosts. The hosts also use it to share the list of the Ingresses that they serve
-	// although these have no class. That list becomes Snapshot.Classless. With the zero value, the Lease is not read.
+	// Lease is the leader-election Lease of the headgate hosts. It also records which Ingresses without a class the hosts serve, and that list
+	// becomes Snapshot.Classless. With the zero value, the Lease is not read.
 	Lease snapshot.Key
 	// Writes are the permissions that users of Client need. They are checked periodically, together with the permissions to watch.
 	Writes []Permission
@@ -330,7 +330,7 @@ func (s *Source) Run(ctx context.Context) error {
 			}
 		case <-s.candidateSynced():
 			refused := s.refuseOtherCluster(ctx)
-			if refused { // The candidate has read another cluster, and was discarded. Record the current session's kubeconfig as the one in use.
+			if refused { // The candidate has read another cluster, and was discarded. The current session is the newest one again.
 				lastTried = s.current.Load().kubeconfig.contentHash
 			} else {
 				s.promoteCandidate()
@@ -339,7 +339,7 @@ func (s *Source) Run(ctx context.Context) error {
 			s.failOver(ctx, request)
 		case reason := <-s.renewalRequests(): // a session asks to be replaced
 			lastTried = fingerprint{}
-			if reason == rewind { // etcd was restored from a backup, so a resourceVersion in the cache may now stand for other content.
+			if reason == rewind { // After a restore of etcd, a resourceVersion may stand for other content than in the cache.
 				s.objectCache = newObjectCache()
 			}
 			s.mu.Lock()
@@ -376,8 +376,8 @@ func (s *Source) connectIfChanged(ctx context.Context, fileWatch *folderwatch.Wa
 			sess.credential.Store(new(credentialOf(file.config))) // a token file may have been renewed
 		}
 	}
-	// A renewed token file normally needs no new session: it does not change contentHash, and client-go reads the file again within a minute.
-	// But if the old token already gets 401, start a new session at once. file.token is the hash of the token file.
+	// file.token is the hash of the token file, which contentHash does not cover. A renewed token normally needs no new session, because
+	// client-go reads the file again within a minute. But if the old token already gets 401, start a new session at once.
 	rejectedTokenRenewed := file.token != s.tokenFingerprint && s.credentialsRejected()
 	if file.contentHash == lastTried && !rejectedTokenRenewed {
 		return lastTried

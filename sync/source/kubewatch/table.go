@@ -12,19 +12,18 @@ import (
 // tables stores the objects that one session (a Kubernetes client with its informers) has read, and builds immutable snapshots from
 // them. Changes are collected, and applied when the next snapshot is requested.
 //
-// An "optional" kind is one without which headgate can run, such as a kind whose CRD is not installed or that RBAC forbids. If the tables
-// have no objects of such a kind, either the cluster has none, or they have not arrived yet. The kind is "known" once that doubt is gone.
+// headgate can run without an "optional" kind, whose CRD may not be installed, or which RBAC may forbid. If the tables have no objects of
+// such a kind, either the cluster has none, or they have not arrived yet. The kind is "known" once that doubt is gone.
 //
-// This matters because an HTTPRoute may arrive before the policy that protects it. So routes are "withheld" until the kinds of their
-// policies are known: their changes stay in pendingChanges, and do not reach a snapshot. Any Gateway API kind that is not known itself is
-// withheld too.
+// For example, an HTTPRoute may arrive before the policy that protects it. So routes are "withheld" until their own kind and the kinds of
+// their policies are known: they stay in pendingChanges, and reach no snapshot. Other Gateway API objects wait only for their own kind.
 type tables struct {
 	kinds []snapshot.Kind
 
 	mu             sync.Mutex // guards everything below
 	objects        map[objectID]snapshot.Object
-	pendingChanges map[string]map[snapshot.Key]snapshot.Object // by kind; not yet applied to lists; nil means deleted
-	lists          snapshot.Snapshot                           // the sorted objects of the last snapshot
+	pendingChanges map[string]map[snapshot.Key]snapshot.Object // by kind; the changes since the last snapshot; nil means deleted
+	appliedObjects snapshot.Snapshot                           // the sorted objects of the last snapshot
 	faults         map[objectID]snapshot.Fault                 // the objects that could not be converted
 	unread         map[string]snapshot.Unread                  // for each optional kind that cannot be read, the reason
 	classless      *snapshot.Classless                         // the served Ingresses without a class, as recorded on the Lease
@@ -78,9 +77,10 @@ func (t *tables) set(id objectID, o snapshot.Object) {
 		t.objects[id] = o
 	}
 	if id.kind == secretKind || id.kind == secretByNameKind {
-		// A snapshot has one list of Secrets, but the tables store them under two kinds: secretKind for the watch on all TLS Secrets, and
-		// secretByNameKind for other Secrets that are watched by name. So record the change under secretKind, with whichever version exists. If
-		// both exist, the Secret was recreated with another type, and one watch has not noticed yet. Until it does, the TLS Secret wins.
+		// A snapshot has one list of Secrets, but two watches feed it: secretKind has all TLS Secrets, and secretByNameKind has the other Secrets
+		// that are watched by name. So record the change under secretKind, with whichever version exists.
+		//
+		// Both can exist for a moment, if the Secret was recreated with another type. The TLS Secret then wins.
 		id.kind = secretKind
 		o = cmp.Or(t.objects[id], t.objects[objectID{kind: secretByNameKind, key: id.key}])
 	}
@@ -95,11 +95,11 @@ func (t *tables) set(id objectID, o snapshot.Object) {
 func (t *tables) setLeaseRecords(c *snapshot.Classless, freedAddresses string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.classless.Equal(c) && t.lists.FreedAddresses == freedAddresses {
+	if t.classless.Equal(c) && t.appliedObjects.FreedAddresses == freedAddresses {
 		return false
 	}
 	t.classless = c
-	t.lists.FreedAddresses = freedAddresses
+	t.appliedObjects.FreedAddresses = freedAddresses
 	t.cachedSnapshot = nil
 	return true
 }
@@ -108,10 +108,10 @@ func (t *tables) setLeaseRecords(c *snapshot.Classless, freedAddresses string) b
 func (t *tables) setSecretGrants(grants *snapshot.SecretGrants) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if old := t.lists.SecretGrants; old != nil && slices.Equal(old.Forbidden, grants.Forbidden) {
+	if old := t.appliedObjects.SecretGrants; old != nil && slices.Equal(old.Forbidden, grants.Forbidden) {
 		return false
 	}
-	t.lists.SecretGrants = grants
+	t.appliedObjects.SecretGrants = grants
 	t.cachedSnapshot = nil
 	return true
 }
@@ -144,9 +144,7 @@ func (t *tables) markUnread(u snapshot.Unread) bool {
 	return true
 }
 
-// markOverdue is called when a kind's initial list takes too long, and makes gatewayFaults report that. gatewayFaults skips a kind whose
-// entry in t.unread is exactly notListedYet(kind), because that kind is still loading. So it is enough to extend the entry's message.
-// markOverdue returns false if the kind is not loading any more.
+// markOverdue reports a fault to the user for a kind whose initial list takes too long. It returns false unless the kind is still loading.
 func (t *tables) markOverdue(kind snapshot.Kind) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -154,6 +152,7 @@ func (t *tables) markOverdue(kind snapshot.Kind) bool {
 	if u != notListedYet(kind) {
 		return false
 	}
+	// gatewayFaults reports an unread kind unless its entry equals notListedYet(kind). So changing the message is enough.
 	u.Message += ": check its health"
 	t.unread[kind.Name] = u
 	t.cachedSnapshot = nil
@@ -249,11 +248,11 @@ func (t *tables) snapshotLocked() *snapshot.Snapshot {
 	}
 	for _, kind := range t.kinds {
 		if !t.isWithheld(kind) {
-			kind.Patch(&t.lists, t.pendingChanges[kind.Name])
+			kind.Patch(&t.appliedObjects, t.pendingChanges[kind.Name])
 			delete(t.pendingChanges, kind.Name)
 		}
 	}
-	next := t.lists
+	next := t.appliedObjects
 	next.Faults = append(slices.SortedFunc(maps.Values(t.faults), compareFaults), t.gatewayFaults()...)
 	next.UnreadableKinds = slices.SortedFunc(maps.Values(t.unread), func(a, b snapshot.Unread) int { return cmp.Compare(a.Kind, b.Kind) })
 	next.Classless = t.classless

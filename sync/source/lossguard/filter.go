@@ -16,8 +16,10 @@ const (
 	checkpointsPerWindow = 5
 )
 
-// Limits define a mass deletion, and how long it is held back. The loss guard compares counts, such as the number of routes or endpoints.
-// Controllers, Gateways and Class identify headgate's own routes, because only those are counted.
+// Limits define a mass deletion, and how long it is held back. With the defaults, a drop from 40 routes to 19 within 5 s is a mass
+// deletion. A drop from 12 to 3 is not, because fewer than 10 routes are lost.
+//
+// Only headgate's own routes are counted. Controllers, Gateways and Class identify them.
 type Limits struct {
 	// Percent is a percentage (1–100). A mass deletion removes more than this share of one count, such as the routes. 0 means 50.
 	Percent int
@@ -106,11 +108,13 @@ const (
 	HoldExpired ReleaseReason = "the time to hold them is over"
 )
 
-// Filter protects against a faulty source that suddenly reports most objects as deleted. If a mass deletion coincides with a
-// connection fault, the filter holds the deleted objects: it adds them back to each snapshot until they are released.
-// For example, a watch breaks off, and the next snapshot has only 3 of 40 Ingresses. The filter goes on serving all 40.
-// Right after a start, there are no old objects to hold. The filter then "withholds" a suspicious first snapshot as a whole, so that
-// the proxy keeps its stored state.
+// Filter protects against a faulty source that suddenly reports most objects as deleted. If a mass deletion coincides with a connection
+// fault, the filter holds the deleted objects: it adds them back to each snapshot until they are released. For example, a watch breaks off,
+// and the next snapshot has only 3 of 40 Ingresses. The filter goes on serving all 40.
+//
+// Right after a start, there are no old objects to hold. The filter then "withholds" a suspicious first snapshot as a whole, so that the
+// proxy keeps its stored state.
+//
 // Filter is a state machine without a clock or I/O, and is not safe for concurrent use.
 type Filter struct {
 	limits Limits
@@ -352,7 +356,7 @@ func (f *Filter) addCheckpoint(now time.Time) {
 		if last.replacedAt.IsZero() {
 			last.replacedAt = now
 		}
-		if now.Sub(last.at) < f.limits.Window/checkpointsPerWindow {
+		if now.Sub(last.at) < f.limits.Window/checkpointsPerWindow { // By default, add at most one checkpoint per second.
 			return
 		}
 	}

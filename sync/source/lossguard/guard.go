@@ -113,8 +113,8 @@ func New(config Config) *Guard {
 // Changed returns a channel that receives a value when the result of Snapshot may have changed.
 func (g *Guard) Changed() <-chan struct{} { return g.changed }
 
-// Snapshot returns the snapshot to serve. The second result is false while the source is incomplete. It is also false while the
-// guard distrusts the first snapshot after a restart; the proxy then keeps serving the state that the previous process gave it.
+// Snapshot returns the snapshot to serve. The second result is false while the source is incomplete. It is also false while the first
+// snapshot after a restart has suspiciously few objects. The proxy then keeps serving the state that the previous process gave it.
 func (g *Guard) Snapshot() (*snapshot.Snapshot, bool) {
 	out, complete := g.filterLatest(time.Now())
 	g.mu.Lock()
@@ -218,8 +218,8 @@ func (g *Guard) Accept() Report {
 	return before
 }
 
-// EndpointsListedDuringHold returns the endpoints that the source really lists during a hold, each mapped to its pods, and a description of
-// the hold. The map is nil if there is no hold.
+// EndpointsListedDuringHold returns what the source really lists during a hold, without the held objects: each endpoint, mapped to its
+// pods. It also returns a description of the hold. The map is nil if there is no hold.
 func (g *Guard) EndpointsListedDuringHold() (Owners, Report) {
 	g.filterLatest(time.Now()) // the source may have changed a moment ago
 	g.mu.Lock()

@@ -85,11 +85,10 @@ func (c *Certificate) FormatNames() string {
 	return problem.Quote(text)
 }
 
-// RefIfMissing helps to report a Secret that gave no certificate, and must be called only for such a Secret. It returns a reference to the
-// Secret if the Secret is missing, and the zero value if it exists but is broken.
+// RefIfMissing returns a reference to a Secret that is missing, and the zero value for a Secret that exists but is broken. Call it only for
+// a Secret that gave no certificate. parseErr is then the error of Parse, or nil if there was no Secret to parse.
 //
-// parseErr is the error of Parse. It is nil if there was no Secret to parse. A Secret without tls.crt also counts as missing, because
-// cert-manager may be about to fill it.
+// A Secret without tls.crt also counts as missing, because cert-manager may be about to fill it.
 func RefIfMissing(key snapshot.Key, parseErr error) problem.Ref {
 	if parseErr == nil || errors.Is(parseErr, pki.ErrNoCertificate) {
 		return problem.Ref{Kind: "Secret", Key: key}

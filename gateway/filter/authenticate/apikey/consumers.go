@@ -51,8 +51,8 @@ type Consumers struct {
 // Shared registers Consumers as a type of value that is pushed once for all routes.
 func Shared() filter.Shared { return filter.Shared{Prefix: pagePrefix, Prototype: Consumers{}} }
 
-// Describe returns the page as a setting, for reports that compare two configurations. Such a report never shows a secret setting, and
-// compares it only if it begins with HashPrefix. The prefix is added here so that the report notices a changed API key.
+// Describe returns the page as a secret setting, for reports that compare two configurations. Such a report never shows the value. It
+// notices a change only in a value that begins with HashPrefix, so the prefix is added here.
 func (c Consumers) Describe() filter.Settings {
 	return filter.Settings{}.AddSecret("consumers of apiKey", filter.HashPrefix+string(c.Digests+c.Names))
 }
