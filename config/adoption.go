@@ -42,7 +42,7 @@ func (c Config) Adopting() bool {
 // ReadsForeignFilters reports whether headgate must watch the middlewares and plugins of other gateway products. It does so to compute
 // their fingerprints, and thereby to notice when they change.
 func (c Config) ReadsForeignFilters() bool {
-	// A DefaultPolicy is an entry of a policies list in headgate.yaml. It attaches a headgate policy to routes without editing them.
+	// replaces reports whether an entry of a policies list in headgate.yaml replaces access control of another product.
 	replaces := func(p DefaultPolicy) bool { return len(p.Replaces) > 0 }
 	// A class in shadow mode is still served by its previous controller too.
 	needsFingerprints := func(class IngressClass) bool { return class.Shadow || slices.ContainsFunc(class.Policies, replaces) }
@@ -90,8 +90,8 @@ func (v *checker) validateGateways(c *Config) {
 			case !g.Exclusive && slices.ContainsFunc(c.Gateways, hasAddressExclusively):
 				v.fail(addressKey, "%s is exclusive to another Gateway: write another address, or exclusive: true in both entries", address)
 			case c.isOwnAddress(address): // a VIP or the address of a listener is valid
-			// Any other address must come from a load balancer pool, so it is an error if there is no pool. In shadow mode, even a pool does not
-			// help. An address from a pool is only served once it is in the Gateway's status, and in that mode headgate writes no status.
+			// Any other address must come from a load balancer pool, so it is an error if there is no pool. It is also an error in shadow mode: a
+			// pool address is served only once it is in the Gateway's status, and that mode writes no status.
 			case g.Shadow || !c.LoadBalancer.Enabled():
 				v.fail(addressKey, "%s is not an address of the edge hosts: add it to vip.addresses, or to listeners.http and listeners.https",
 					address)
@@ -167,8 +167,8 @@ func (v *checker) validateReplaced(c *Config, key string, r Replaced) {
 }
 
 // validateReplacedObject checks the field object of a replaces entry. It rejects an object that headgate cannot read, unless the
-// fingerprint check is turned off. Such an object would always look deleted, and the routes of a deleted object are served with the
-// replacing policy. So a change of the object would never make them fail closed.
+// fingerprint check is turned off. Such an object would always look deleted, and a deleted object passes the fingerprint check. So headgate
+// would never notice a change of it.
 func (v *checker) validateReplacedObject(c *Config, key string, r Replaced) {
 	object := claim.ParseTarget(r.Object).Object
 	// All objects have a namespace, except for Kong's cluster-wide plugins and for names with "@", such as auth@file, which come from a

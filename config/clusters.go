@@ -96,8 +96,9 @@ func (v *checker) completeHomeCluster(key string, c *Config, home *Cluster) {
 	case !c.HasSource(): // no top-level key, such as kubeconfig or manifests, names a source of objects
 		c.Kubeconfig = home.Kubeconfig
 	case home.Kubeconfig == "" || c.Kubeconfig == "":
-		// If the entry has no kubeconfig, it inherits the top-level one. If the top level has none, then another source, such as --manifests,
-		// replaces the cluster, and this assignment clears the entry's kubeconfig.
+		// This assignment handles two cases:
+		//   - The entry has no kubeconfig, and inherits the top-level one.
+		//   - The top level has none, because another source such as --manifests replaces the cluster. The entry's kubeconfig is then cleared.
 		home.Kubeconfig = c.Kubeconfig
 	case home.Kubeconfig != c.Kubeconfig:
 		v.fail(key+".kubeconfig", "the home is read with %s, but the key kubeconfig names %s: remove that key",

@@ -88,9 +88,11 @@ func (h Host) Load(file string, overrides []Override, need SourceRequirement) (C
 	return c, nil
 }
 
-// withoutFollowUpErrors filters errs, because one unreadable value would otherwise cause several errors. It removes each error whose key
-// already has an error in reported, or is a parent or a child of such a key. If reported is not empty, it also removes the errors that name
-// no key, which come from viper.
+// withoutFollowUpErrors removes from errs the errors that only follow from those in reported. For example, checkFile and viper both reject
+// a value of the wrong type, but the user should see only one error.
+//
+// An error is removed if its key is in reported, or is a parent or a child of a key there. If reported is not empty, viper's errors that
+// name no key are removed too.
 func withoutFollowUpErrors(errs, reported []*FieldError) []*FieldError {
 	if len(reported) == 0 {
 		return errs

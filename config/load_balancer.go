@@ -101,7 +101,8 @@ func (v *checker) validateLoadBalancer(c *Config) {
 	for i, port := range c.ReservedPorts {
 		requireInRange(v, fmt.Sprintf("reservedPorts[%d]", i), port, 1, 65535)
 	}
-	// ipam can only test whole pools for overlaps. So wrap each address range in a pool of its own, named after its configuration key.
+	// Check that no two address ranges overlap. The package ipam can only compare whole pools. So wrap each range in a pool of its own, whose
+	// name is the range's configuration key, such as "loadBalancer.pools[0].addresses[1]".
 	var ranges []ipam.Pool
 	for i, p := range lb.Pools {
 		key := fmt.Sprintf("loadBalancer.pools[%d]", i)

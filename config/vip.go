@@ -409,8 +409,8 @@ func (v *checker) validateAllVIPs(section *VIP, plan bgpconfig.Plan) {
 		// Error messages need the VIP's configuration key. Derive it from the position in `all`, which lists the entries of vip.addresses, then
 		// vip.groups, and then the control plane.
 		var key string
-		// addressKey returns the configuration key of the VIP's j-th address. A VIP with a single address has no index, so this version just
-		// returns key, which the switch below sets. For an entry of vip.groups, the switch replaces the function.
+		// addressKey returns the configuration key of the VIP's j-th address. For an entry of vip.groups, that is a key such as
+		// "vip.groups[0].addresses[1]". Any other VIP has only one address, whose key is that of the VIP.
 		addressKey := func(int) string { return key }
 		interfaceKey := "vip.interface"
 		switch groupIndex := i - len(section.Addresses); {

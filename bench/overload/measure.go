@@ -204,9 +204,9 @@ func (b *bench) measureNeighbour(t testing.TB, duration time.Duration) (okPercen
 	return okPercent, figure.Milliseconds(figure.Percentile(latencies, 0.99))
 }
 
-// floodClientCount returns how many clients it takes to demand twice the proxy's capacity of opts.connections. A slow client occupies one
-// connection. A client of the hung Service occupies two, its own and one to the backend. With HTTP/2, such a client is only a stream on a
-// shared connection, so it counts as one.
+// floodClientCount returns how many clients it takes to demand twice the proxy's capacity of opts.connections. Most clients occupy one
+// connection. An HTTP/1 client of the hung Service occupies two: its own, and one to the backend. An HTTP/2 client of that Service shares
+// its own connection with others, so only the one to the backend counts.
 func (b *bench) floodClientCount(overload string) int {
 	if overload == hungService && b.protocol != flood.HTTP2 {
 		return b.opts.connections

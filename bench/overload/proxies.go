@@ -65,8 +65,9 @@ func (b *bench) countMovesAndReloads(t testing.TB) (moves, reloads int) {
 	return strings.Count(product.Read(t, b.lab.Path("notify.log")), "MASTER"), reloads
 }
 
-// haproxyConfig gives HAProxy the same capacity and timeouts as headgate. maxconn is half the capacity, because it only counts client
-// connections. The tuned variant also limits the hung Service to 3/4 of maxconn, and each client IP to 7/8.
+// haproxyConfig gives HAProxy the same capacity and timeouts as headgate. headgate's capacity counts both client and backend connections,
+// but HAProxy's maxconn counts only the former, so it is half as large. The tuned variant also limits the hung Service to 3/4 of maxconn,
+// and each client IP to 7/8.
 func (b *bench) haproxyConfig(certificate string) string {
 	maxconn := b.opts.connections / 2
 	var perClient, perService string

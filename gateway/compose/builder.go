@@ -142,9 +142,10 @@ func (b *Builder) buildHosts() []model.HostKey {
 	changedHosts = slices.AppendSeq(changedHosts, rebuiltGatewayHosts)
 
 	// Special TLS settings need a server block of their own in nginx.conf. Special proxy directives, such as buffer sizes, need a location of
-	// their own, called a profile. Each namespace may add only a limited number of both. How many each namespace wants is known only after the
-	// hosts are built. So the two Limit calls apply the limits afterwards. They mark the hosts that gain or lose a server block or a profile
-	// as dirty, and call rebuild.
+	// their own, called a profile. Each namespace may add only a limited number of both.
+	//
+	// How many a namespace wants is known only after its hosts are built, so the limits are applied now. Each Limit call marks the hosts that
+	// gain or lose a server block or a profile, and has them built again.
 	rebuild := func() { b.buildDirtyHosts() }
 	b.ingressHosts.LimitServers(rebuild)
 	extraServerBlocks := len(b.ingressHosts.HostTLS().Servers) // Each server block repeats all profiles, and so makes a profile cost more.

@@ -110,8 +110,8 @@ func (r *Result) IsShadowed(o problem.Object) bool {
 func (r *Result) ServiceReports() []reach.ServiceReport {
 	reports := make([]reach.ServiceReport, 0, r.Backends.Len())
 	for b := range r.Backends.All() {
-		// With several clusters, an upstream has one backend in each cluster. HomeOnlyReason is set if the upstream must stay in the primary
-		// cluster. Its backends in the other clusters are then left out.
+		// With several clusters, an upstream has one backend in each. If it must stay in the primary (home) cluster, HomeOnlyReason says why, and
+		// its other backends are left out.
 		isInPrimaryCluster := b.Cluster == ""
 		mayUseOtherClusters := b.HomeOnlyReason == ""
 		if isInPrimaryCluster || mayUseOtherClusters {
@@ -135,7 +135,7 @@ func (b *Builder) collectResult(s *snapshot.Snapshot) *Result {
 	b.certs.AddTo(m)
 
 	direct := b.streams.PlanDirectReturn()
-	// AllProblems groups the problems by the build step that found them, and by object. Replace those about unreadable inputs.
+	// Replace the previous build's problems about unreadable inputs. AllProblems files each problem under a build step and an object.
 	const buildStep, allObjects = "faults", ""
 	b.state.AllProblems.Set(buildStep, allObjects, faultProblems(s.Faults))
 	// Where headgate lacks the permission to read a Secret, say that instead of "missing".

@@ -14,9 +14,9 @@ import (
 // ServicePaths lists the network paths that the daemon probes to find Services that a NetworkPolicy or firewall blocks. vips are the
 // configured VIPs.
 //
-// Such rules depend on the source address of a connection, so a Service can have several paths. For example, nginx connects to it from the
-// host's own address, while the kernel forwards the connections that arrive on a VIP. In the second case, the path's field VIP has that
-// VIP. In the first case, the field has the zero address.
+// Such rules depend on the source address of a connection, so a Service can have several paths:
+//   - nginx connects to it from the host's own address. In that path, the field VIP is the zero address.
+//   - The kernel forwards the connections that arrive on a VIP. In that path, the field VIP has that address.
 func (r *Result) ServicePaths(vips []netip.Addr) []reach.ServicePath {
 	// Collect, for each upstream, the VIPs through which TCP and UDP streams reach it.
 	vipsByUpstream := map[model.UpstreamID][]netip.Addr{}
@@ -49,8 +49,8 @@ func (r *Result) ServicePaths(vips []netip.Addr) []reach.ServicePath {
 	return paths
 }
 
-// pathVIPs returns the VIP of each path of a TCP or UDP stream. For example, a stream that the kernel forwards from 0.0.0.0:53
-// yields the zero address and every IPv4 VIP.
+// pathVIPs returns the field VIP for each path of a TCP or UDP stream. For example, a stream that the kernel forwards from 0.0.0.0:53 has
+// one path from the host's own address, and one for every IPv4 VIP.
 func (r *Result) pathVIPs(stream *model.Stream, vips []netip.Addr) []netip.Addr {
 	if r.DirectReturn.Serves(forward.KeyOf(stream)) {
 		return nil // With direct server return, the pods see the client IP, from which we cannot probe.

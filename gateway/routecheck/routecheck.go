@@ -54,16 +54,16 @@ func Checks(route *model.Route) (checks []Check) {
 		if rules, isSnippet := route.Filters[i].(snippet.Filter); isSnippet && !rules.RestrictsAccess {
 			continue
 		}
-		// One filter can combine the settings of several EdgePolicies. Its origins name these policies, and each gives one check.
-		// filterKind.Policy.Name is the block of an EdgePolicy that configures this kind of filter, such as "authenticate". It is "" for a kind
-		// that only annotations or route rules can configure.
+		// One filter can combine the settings of several EdgePolicies. Its origins name these policies, and each gives one check. The check is
+		// named after its block in the EdgePolicy, such as "authenticate", which filterKind.Policy.Name holds.
 		origins := filter.Origins(route.Filters[i])
 		for _, o := range origins {
 			checks = append(checks, Check{
 				Name: cmp.Or(filterKind.Policy.Name, filterKind.Name()), Kind: snapshot.KindEdgePolicy, Object: o.Policy, Except: o.Exceptions(),
 			})
 		}
-		// Such a kind has no origins, so its check is attributed to the Ingress or route itself.
+		// A kind of filter that has no block in an EdgePolicy comes from annotations or route rules. So its check belongs to the Ingress or
+		// route.
 		if len(origins) == 0 && filterKind.Policy.Name == "" {
 			checks = append(checks, Check{Name: filterKind.Name(), Kind: route.Source.Kind, Object: SourceName(route)})
 		}

@@ -125,8 +125,8 @@ func KeepEdits(folder string, generated []byte, closed ClosingCauses) ([]byte, [
 	return merged.Text, findings
 }
 
-// Write writes the files into folder, in the order of names. generated is objects.yaml without any edit, and closed says why routes fail
-// closed. Write backs up headgate.yaml and each file that a person has edited, and records this run for the next one.
+// Write writes the files into folder, in the order of names. It backs up headgate.yaml and each file that a person has edited. It also
+// records this run for the next one: generated is objects.yaml without any edit, and closed says why routes fail closed.
 func Write(folder string, names []string, files map[string][]byte, generated []byte, closed ClosingCauses) (backups []string, err error) {
 	last := readLastRun(folder)
 	thisRun := lastRun{Digests: map[string]string{}, Objects: string(generated), Closed: closed}
@@ -137,8 +137,8 @@ func Write(folder string, names []string, files map[string][]byte, generated []b
 			mode = 0o600
 		}
 		var backup string
-		// A missing file counts as not edited. headgate.yaml takes the first branch even then, because only WriteWithBackup creates the folder,
-		// and headgate.yaml is always the first name.
+		// Only WriteWithBackup creates the folder. headgate.yaml is always the first name, so it is written that way even if it was not edited,
+		// or does not exist yet.
 		_, edited := last.editedContent(folder, name)
 		if edited || name == "headgate.yaml" {
 			backup, err = statefile.WriteWithBackup(path, files[name], mode)

@@ -46,7 +46,7 @@ type Entry struct {
 // record is an Entry plus the data from which its details are computed. It is immutable once it is in a list.
 type record struct {
 	Entry
-	pass     uint64           // for a reload, the number of the reconcile loop's pass, by which Pushed finds the reload that belongs to a push
+	pass     uint64           // only for a reload: the number of the reconcile loop's pass in which it happened
 	edits    []reconcile.Edit // one for each of PushedObjects: its key (Pointer), and its bodies, which are nil if they were not kept
 	bytes    int              // the memory that the bodies take
 	glossary *diff.Glossary   // resolves the IDs in the bodies to readable descriptions
@@ -138,6 +138,7 @@ func (h *History) Pushed(pass uint64, p reconcile.Push) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	r.glossary = h.glossaryOf(p)
+	// The push belongs to the newest entry if that is a successful reload from the same pass, and has no push yet.
 	isReloadForThisPush := func(last *record) bool {
 		hasPush := last.Revision != 0
 		return last.pass == pass && !hasPush && last.Error == ""

@@ -33,8 +33,7 @@ type Hit struct {
 	sortValue float64
 }
 
-// hitAt returns the Hit for the route with the index at in h.Routes. model.Variants picks that route, and the routes of the same rule that
-// follow it.
+// hitAt returns the Hit for h.Routes[at]. Its variants are that route, and the routes of the same rule that follow it.
 func hitAt(h *model.Host, at int) Hit {
 	return Hit{host: h, route: h.Routes[at], variants: model.Variants(h.Routes[at:])}
 }
@@ -52,8 +51,8 @@ func (t Table) Search(q Query, limit int) (hits []Hit, total int, err error) {
 		return nil, 0, fmt.Errorf("sort: %q is not known; write rate, errors or p99", q.Sort)
 	}
 	m := newMatcher(q.Words)
-	// The loop fills two lists. ranked gets the hits with a positive sort value, and is sorted afterwards. hits gets the others, in their
-	// original order. The result is ranked followed by hits.
+	// Only the matches with a positive sort value, such as a request rate above 0, need sorting. They go into ranked. All other matches go
+	// into hits, keep their original order, and follow ranked in the result.
 	var ranked []Hit
 	for _, h := range t.Model.Hosts {
 		matchesQuery := func(r *model.Route) bool {

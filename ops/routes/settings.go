@@ -80,7 +80,7 @@ func (t Table) Settings(hit Hit, defaultMaxBodyBytes int64) []Setting {
 		singleRouteModel.Clients = t.Model.Clients[at : at+1]
 	}
 	// Encode the small model, and hide the secrets in it. bodies maps the key of each encoded object, such as "host/shop.example", to its
-	// JSON. The package luastate also calls such a key a pointer.
+	// JSON.
 	bodies := map[string][]byte{}
 	for _, o := range luastate.NewEncoder().Encode(singleRouteModel).Objects() {
 		bodies[o.Key] = luastate.RedactedBody(o.Key, o.Body)
@@ -94,10 +94,10 @@ func (t Table) Settings(hit Hit, defaultMaxBodyBytes int64) []Setting {
 		glossary.Profiles = append(glossary.Profiles, r.Profile)
 	}
 	var settings []Setting
-	pointer := luastate.HostPointer(host)
-	references := glossary.References(func(pointer string) []byte { return bodies[pointer] })
+	objectKey := luastate.HostPointer(host) // The package luastate calls the key of an object a pointer.
+	references := glossary.References(func(objectKey string) []byte { return bodies[objectKey] })
 	// Describe returns one part for each route of the host, which here means one for each variant.
-	for i, part := range luastate.Describe(pointer, bodies[pointer], references) {
+	for i, part := range luastate.Describe(objectKey, bodies[objectKey], references) {
 		for _, s := range part.Settings {
 			alreadyShown := s.Name == "backend" || s.Name == "from" // Route has the backend and the source
 			if s.Default || s.Secret || alreadyShown {

@@ -84,10 +84,9 @@ func writeProperties(b *strings.Builder, indent string, fields []filter.SpecFiel
 		b.WriteString(indent + "properties:\n")
 	}
 	for _, f := range fields {
-		// description returns the field's documentation with its allowed values and its default, and formats each such value with the given
-		// function. AppendText quotes the result as a JSON string, which is also valid YAML.
+		// description returns the field's documentation, followed by its allowed values and its default. A CRD shows those values as plain text.
 		withoutMarkup := func(value string) string { return value }
-		quotedDoc := filter.AppendText(nil, description(f, withoutMarkup))
+		quotedDoc := filter.AppendText(nil, description(f, withoutMarkup)) // a JSON string, which is also valid YAML
 		fmt.Fprintf(b, "%s  %s:\n", indent, f.Name)
 		fmt.Fprintf(b, "%s    description: %s\n", indent, quotedDoc)
 		writeType(b, indent+"    ", f.Type)

@@ -105,8 +105,8 @@ func resolvePageService(env *filter.Env, service snapshot.Key, setting claim.Set
 	return upstream, protected
 }
 
-// Describe lists the settings for display to users. Add takes a name, a value and the default value. AddComputed is for a value that
-// headgate has derived, and that the user has not set.
+// Describe lists the settings for display to users. Add takes a name, a value and the default value. The upstream is shown under the name
+// of the setting that it comes from. AddComputed is for a value that headgate has derived, and that the user has not set.
 func (f Filter) Describe() filter.Settings {
 	return filter.Settings{}.
 		Add(statusesAnnotation, string(f.Statuses), "").

@@ -153,9 +153,9 @@ func (p Pages) Fit(env *filter.Env) (filter.Filter, error) {
 	if env.Path.GRPC || route.RespondsItself() {
 		return nil, nil // Omit the filter from gRPC routes, and from routes that respond without a backend.
 	}
-	// One flag, InterceptErrors, decides for all statuses of a route whether nginx replaces the backend's error responses too, or only the
-	// gateway's own errors. So if the annotation disable-proxy-intercept-errors has turned the flag off for the statuses of
-	// custom-http-errors, it stays off for the pages.
+	// InterceptErrors makes nginx replace the backend's error responses too, and not only the gateway's own. A route has only one such flag
+	// for all statuses. So if the annotation disable-proxy-intercept-errors has turned it off for custom-http-errors, it stays off for the
+	// pages.
 	gatewayErrorsOnly := route.Profile.ErrorPages != "" && !route.Profile.InterceptErrors
 	overHTTP2 := route.Profile.Protocol == model.ProtocolGRPC || route.Profile.Protocol == model.ProtocolGRPCS
 	route.Profile.ErrorPages = model.NewStatuses(append(route.Profile.ErrorPages.List(), p.Statuses.List()...))

@@ -40,8 +40,9 @@ const (
 // slowTimeout replaces timeout for a server that is marked as down but accepts connections. A response that comes after timeout still
 // counts as a failure, but shows that the server is only slow.
 //
-// That matters if all servers are down. Suppose that a slow etcd makes all API servers miss the timeout, and one of them is also shutting
-// down. Some must still get the traffic. Waiting longer reveals which of them say "ready", and selectPeers prefers those.
+// That matters if all servers are marked as down, because some of them must still get the traffic. For example, a slow etcd makes all API
+// servers miss the timeout, and one of them is also shutting down. The longer wait shows which of them say "ready", and selectPeers prefers
+// those.
 const slowTimeout = 2 * time.Second
 
 var errSlow = errors.New("it takes more than " + timeout.String() + " to respond")

@@ -47,17 +47,19 @@ func (r checkResult) String() string {
 	return "not checked yet"
 }
 
-// check decides whether an endpoint is healthy. A status of 200 from /readyz means that it is. A 401 or 403 says nothing about readiness,
-// because distributions such as k3s refuse anonymous requests, and this host's credentials may be missing or expired. Such a server
-// therefore counts as healthy too, unless it has refused credentials that another API server accepts.
+// check decides whether an endpoint is healthy. That is the case if /readyz returns 200.
+//
+// A 401 or 403 says nothing about readiness: distributions such as k3s refuse anonymous requests, and this host's credentials may be
+// missing or expired. So such a server counts as healthy too. The exception is a server that refuses credentials which another API server
+// accepts.
 func (b *Balancer) check(ctx context.Context, endpoint netip.AddrPort) checkResult {
 	creds, provenValid := b.credentialsFor(endpoint)
 	r := b.requestReadiness(ctx, endpoint, creds)
-	mustBeReady := provenValid && r.authenticated
+	sentValidCredentials := provenValid && r.authenticated // With credentials that are known to be valid, only 200 counts as healthy.
 	if r.authenticated && r.accessDenied() {
 		r = b.requestReadiness(ctx, endpoint, nil) // retry anonymously, so that an expired token does not hide a public /readyz
 	}
-	toleratedDenial := r.accessDenied() && !mustBeReady
+	toleratedDenial := r.accessDenied() && !sentValidCredentials
 	acceptable := r.status == http.StatusOK || toleratedDenial
 	if r.status != 0 && !acceptable {
 		r.err = fmt.Errorf("/readyz returns %d", r.status)

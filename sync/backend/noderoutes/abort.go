@@ -54,7 +54,8 @@ func (a *connectionAborter) abortStuck(unreachable []netip.Prefix) {
 		return
 	}
 	stuck, examinedCount, err := a.findSockets(func(s tcpSocket) bool {
-		// After activePeriod, a new connection is not a request, but a probe that tests whether the node is back.
+		// After activePeriod, the proxy sends no more requests to these networks. A connection that is still being opened is then a probe that
+		// tests whether the node is back, so leave it alone.
 		isProbe := s.state() == netlink.TCP_SYN_SENT && time.Since(a.changedAt) > activePeriod
 		if isProbe || !s.isRetransmitting() {
 			return false

@@ -133,7 +133,7 @@ func (c *Client) exchange(ctx context.Context, s *session) error {
 	defer cancel()
 	c.mu.Lock()
 	desired := c.desired
-	// Set stores a new pointer for each new state. Before the first Set, both pointers are nil, so there is nothing to send either.
+	// Comparing pointers is enough, because Set stores a new one for each new state. Before the first Set, both are nil, and nothing is sent.
 	alreadySent := desired == s.sent
 	// Let Set interrupt a long poll, but never a PUT. The VIP process might still apply a cancelled PUT after the next one, and would
 	// then be left with the older state.
@@ -156,9 +156,8 @@ func (c *Client) exchange(ctx context.Context, s *session) error {
 	if err != nil {
 		return errors.Join(err, ctx.Err()) // ctx.Err() tells Run if the call was only interrupted.
 	}
-	// The VIP process can restart between two calls without causing an error here. The new process then sets inheritedHeader, which says that
-	// it has received no desired state and only keeps its predecessor's routes. Reset the session, so that the next exchange sends the state
-	// again.
+	// The VIP process can restart between two calls without causing an error here. The new process has no desired state, and only keeps the
+	// routes of its predecessor. It says so with inheritedHeader. Reset the session, so that the next exchange sends the state again.
 	if desired != nil && header.Get(inheritedHeader) == "true" {
 		*s = session{}
 		return nil

@@ -112,19 +112,19 @@ func (p *reconcilePass) install(r reach.Route) error {
 		want.Flags = unix.RTNH_F_ONLINK
 	}
 	// Add the route, or replace our existing one if it differs.
-	write := p.Netlink.RouteAdd
-	count := &p.added
+	addOrReplace := p.Netlink.RouteAdd
+	counterToIncrement := &p.added
 	if have := p.ownRoutesByDestination[r.To]; have != nil {
 		if have.LinkIndex == want.LinkIndex && have.Gw.Equal(want.Gw) && have.Src.Equal(want.Src) {
 			return nil
 		}
-		write = p.Netlink.RouteReplace
-		count = &p.replaced
+		addOrReplace = p.Netlink.RouteReplace
+		counterToIncrement = &p.replaced
 	}
-	if err := write(want); err != nil {
+	if err := addOrReplace(want); err != nil {
 		return fmt.Errorf("add the route: %w", err)
 	}
-	*count++
+	*counterToIncrement++
 	return nil
 }
 

@@ -37,7 +37,8 @@ type Config struct {
 	// ResetForwarded ends the TCP connections that the kernel forwards to abandoned endpoints: those that the cluster has removed, and whose
 	// node is dead. It may be nil.
 	ResetForwarded func(abandoned map[netip.AddrPort]bool)
-	// Yield is called between the steps of long-running work, so that the real-time process can pause. Several goroutines call it.
+	// Yield is called between the steps of long-running work. The VIP process has real-time priority, so it must pause there to let others
+	// run. Several goroutines call it.
 	Yield func()
 	Log   *slog.Logger
 }
@@ -104,8 +105,8 @@ func (reconciler *Reconciler) Run(ctx context.Context) error {
 	g.Go(func() error { reconciler.saveLoop(ctx, stored); return nil })
 	g.Go(func() error { reconciler.monitor(ctx); return nil })
 	g.Go(func() error {
-		// events.Run calls the function after each change in the kernel or of the desired state. If the function returns false, it is called
-		// again later.
+		// events.Run calls the function whenever the kernel's state or the desired state changes. The result false means that the pass has
+		// failed, and asks for another call later.
 		return reconciler.events.Run(ctx, func() bool {
 			err := reconciler.reconcile(stored)
 			if err != nil && !reconciler.lastPassFailed {
@@ -137,7 +138,7 @@ func (reconciler *Reconciler) setDesired(d reach.Desired) uint64 {
 	return reconciler.desiredGeneration
 }
 
-// reconcile runs one pass. stored are the routes from Config.File, which only the first pass may use.
+// reconcile runs one pass. stored are the routes from Config.File. The first pass installs them if the daemon has sent nothing yet.
 func (reconciler *Reconciler) reconcile(stored []reach.Route) error {
 	reconciler.mu.Lock()
 	desired := reconciler.desired

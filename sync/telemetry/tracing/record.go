@@ -12,8 +12,8 @@ import (
 
 // record describes one traced request, as written by tracing.lua.
 type record struct {
-	// Traceparent is the W3C header that the backend has received. It has the trace ID, and a span ID. That span ID is given to the span of
-	// the last attempt to reach a backend, which thereby becomes the parent of the backend's spans.
+	// Traceparent is the W3C header that the backend has received. It has the trace ID, and the span ID that the backend uses as the parent of
+	// its own spans.
 	Traceparent       string
 	ClientTraceparent string // the client's header; empty unless the proxy has continued the client's trace
 	TraceState        string // the tracestate header

@@ -90,7 +90,7 @@ func (r *record) spans(m *model.Model, globalNameTemplate string) []span {
 	request := r.requestSpan(m, globalNameTemplate)
 	spans := []span{request}
 	attempts := r.attempts()
-	reason := "first"   // why the next attempt was made: "first", "redirect", or the error type of the attempt before it
+	reason := "first"   // why the current attempt is made: "first", "redirect", or the error type of the previous attempt
 	lastClientSpan := 0 // an index into spans, or 0 if there is no client span
 	for i, try := range attempts {
 		pick := r.newSpan("pick", kindInternal, request.id, try.pickStart, try.begin)
@@ -115,9 +115,9 @@ func (r *record) spans(m *model.Model, globalNameTemplate string) []span {
 		reason = cmp.Or(try.errorType(), "redirect")
 		lastClientSpan = len(spans) - 1
 	}
-	// The proxy has already sent one span ID in the header traceparent, and the receivers use it as the parent of their own spans. So one of
-	// our spans must get that ID, r.lastAttemptID. nginx builds the backend request only once, so all attempts have sent the same ID, and it
-	// goes to the last one.
+	// The proxy has sent the span ID r.lastAttemptID in the header traceparent, and the backend uses it as the parent of its own spans. So one
+	// of our spans must get that ID. All attempts have sent the same ID, because nginx builds the backend request only once. Give it to the
+	// last one.
 	if lastClientSpan > 0 {
 		spans[lastClientSpan].id = r.lastAttemptID
 	} else if len(attempts) == 0 {
@@ -200,9 +200,8 @@ func (r *record) attemptSpan(try attempt, parent []byte) span {
 		a.addString(prefix+".address", try.peer.Addr().String())
 		a.addInt(prefix+".port", int(try.peer.Port()))
 	}
-	// Report the status only if the backend has sent it, and not if nginx has generated a 502 or 504 itself. Usually try.responded says so.
-	// But it is false if the backend's status, such as 503, has made nginx retry. That case can be recognized by the error type, which is then
-	// the status as text, and not a word such as "timeout".
+	// Report the status only if the backend has sent it, and not if nginx has generated a 502 or 504 itself. try.responded misses one case: a
+	// status such as 503 that has made nginx retry. The error type is then that status, "503", and not a word such as "timeout".
 	failedWithBackendStatus := try.errorType() == strconv.Itoa(try.status)
 	if try.responded || failedWithBackendStatus {
 		a.addInt("http.response.status_code", try.status)
@@ -237,9 +236,9 @@ func (r *record) matchedPath(m *model.Model) string {
 		return ""
 	}
 	name := model.HostName(traffic.ParseLabel(r.RouteLabel).Host)
-	// Several virtual hosts can have this name: one for Ingresses, and one on each Gateway listener. m.Hosts is sorted by keys such as
-	// "shop.example" and "shop.example/LISTENER", and a name such as "shop.example.org" sorts between those two. So search twice: from the key
-	// of the Ingress host, and from a key just before those of the listeners.
+	// Several virtual hosts can have this name: one for Ingresses, and one on each Gateway listener. They need not be adjacent in m.Hosts,
+	// whose order is, for example, "shop.example", "shop.example.org", "shop.example/LISTENER". So search twice: from the key of the Ingress
+	// host, and from a key just before those of the listeners.
 	for _, startKey := range []model.HostKey{{Name: name}, name.BeforeListeners()} {
 		at, _ := model.FindHost(m.Hosts, startKey) // the index of the first host at or after the key
 		for _, h := range m.Hosts[at:] {

@@ -17,8 +17,7 @@ import (
 // routes. For example, a listener without a hostname orders a certificate for shop.example.com when an HTTPRoute attaches with that name.
 //
 // A hostname can get its certificate from two sources: the Secrets in the listener's certificateRefs, and the "stored" certificates, which
-// headgate has obtained through ACME earlier. A listener whose Gateway does not ask for ACME orders nothing, but may still use a stored
-// certificate where its Secrets have no valid one. Such a listener has the flag FallsBackToStored.
+// headgate has obtained through ACME earlier.
 //
 // The result goes into l.ModelListener, the listener as the proxy gets it.
 
@@ -102,7 +101,7 @@ func (r *routeCertificates) add(name model.HostName, cert *certs.Certificate) bo
 	if r.bytesLeft < 0 {
 		return false
 	}
-	// The flag Only means that clients that ask for this name get no other certificate, and that no other clients get this one.
+	// With Only, this certificate and this name belong together: the name gets no other certificate, and no other name gets this one.
 	r.certificates = append(r.certificates,
 		model.NamedCertificate{ID: cert.Model.ID, Names: []model.HostName{name}, Key: cert.Algorithm, Only: true})
 	return true
@@ -138,7 +137,8 @@ func (g *gatewayBuild) serveRouteHost(l *Listener, host model.HostName, route *v
 		if choice.IsFromACME() {
 			warn(problem.CertificateNotRenewed, choice.NotRenewedWarning(host)+": "+noOrderReason)
 		} else if len(l.certificateSecrets) == 0 && !l.FallsBackToStored {
-			// The listener has no Secret and relies on ACME, but this hostname gets no order.
+			// The listener has no Secret and relies on ACME, but this hostname gets no order. FallsBackToStored would mean that the Gateway has not
+			// asked for ACME.
 			warn(problem.CertificateNotIssued, noOrderReason)
 		}
 	}
@@ -162,9 +162,11 @@ func needsListEntry(l *Listener, choice certs.Choice) bool {
 	if !slices.Contains(l.certificateSecrets, choice.Key) {
 		return true
 	}
-	// The listener offers the chosen certificate anyway, so an entry is normally not needed. But entries take precedence over the certificates
-	// that the listener offers. Suppose that a Secret was chosen for shop.example.com, although a stored certificate for *.example.com matches
-	// too. Another hostname may put that wildcard on the list, where it would override the Secret. An entry for the exact name prevents that.
+	// The listener offers the chosen Secret anyway, so an entry is normally not needed. But entries take precedence over the listener's
+	// Secrets, which matters if a stored certificate matches too.
+	//
+	// For example, a Secret was chosen for shop.example.com. For blog.example.com, the stored certificate for *.example.com was chosen, and is
+	// listed. That entry would also apply to shop.example.com, unless that name has an entry of its own.
 	someStoredCertificateMatches := choice.SawACMECertificate
 	return someStoredCertificateMatches && !isValidStoredCertificate(choice)
 }
@@ -176,8 +178,8 @@ func listEntryName(l *Listener, host model.HostName, choice certs.Choice) model.
 		return host
 	}
 	if l.FallsBackToStored {
-		// This listener relies on its Secrets, and the stored certificate only fills a gap for this hostname.
-		// A wildcard entry would also override the Secrets for other hostnames.
+		// This listener does not ask for ACME. It relies on its Secrets, and the stored certificate only fills a gap for this hostname. A
+		// wildcard entry would also override the Secrets for other hostnames.
 		return host
 	}
 	return model.HostName(choice.Key.Name) // The key of a stored certificate has the name that it was issued for.
@@ -199,7 +201,7 @@ func (g *gatewayBuild) orderForRoute(l *Listener, host model.HostName, route *ve
 	case name == l.ACMEOrderName:
 		return "" // the listener's own order covers it
 	}
-	if l.OrdersOnlyListedNames {
+	if l.OrdersOnlyListedNames { // The Gateway has no annotation that asks for ACME.
 		// The administrator's ACME settings must list the hostname, for the namespace of the listener or of the route.
 		isListed := acme.AppliesByDefault(l.Owner.Namespace, host) || acme.AppliesByDefault(route.Meta.Namespace, host)
 		if !isListed {

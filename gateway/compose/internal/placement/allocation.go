@@ -45,8 +45,8 @@ func (st *Stage) AllocateAddresses() {
 	input.Pools = metalLB.Pools
 	st.collectAddressRequests(&input)
 	// The history of freed addresses lets a deleted and recreated object get its former address back. But two edge hosts may have different
-	// histories, and would then choose different addresses. That is harmless only with WaitsForStatus, which makes every host serve the
-	// address in the object's status instead of its own choice. So only that mode uses the history.
+	// histories, and would then choose different addresses. So the history is used only with WaitsForStatus. In that mode, every host serves
+	// the address in the object's status instead of its own choice.
 	if input.WaitsForStatus {
 		sharedHistory := ipam.ParseHistory(current.FreedAddresses)
 		st.Freed = st.Freed.Merge(sharedHistory).Record(input.Previous, input.Claims)
@@ -54,8 +54,8 @@ func (st *Stage) AllocateAddresses() {
 	}
 	leases, problems := ipam.Allocate(input)
 	// Suppose that Service A gives up the address for which Service B is waiting. B can only get it in the next allocation, which the update
-	// of A's status normally triggers. But an object from `headgate apply`, for example, has no status, so nothing would trigger it. If there
-	// is such an object, allocate again now. ServesAtOnce is true for the objects that do not wait for a status.
+	// of A's status normally triggers. But some objects, such as those from `headgate apply`, are served without a status (ServesAtOnce).
+	// Nothing would trigger the next allocation for them, so run it now.
 	someObjectHasNoStatus := slices.ContainsFunc(input.Claims, input.ServesAtOnce)
 	if someObjectHasNoStatus && !slices.EqualFunc(leases, input.Previous, ipam.Lease.Equal) {
 		input.Previous = leases

@@ -15,8 +15,7 @@ import (
 
 // site says on which addresses the listeners of a Gateway are opened. There are two possibilities:
 //   - The Gateway shares addresses of the edge hosts, the machines that run headgate. Examples are the VIPs in headgate.yaml.
-//   - It gets its own address from a pool. The allocator (package ipam) chooses that address, and records it as a "lease". A lease has
-//     two lists: the Assigned addresses are written into the Gateway's status, and become Served addresses once they appear there.
+//   - It gets its own address from a pool. The allocator (package ipam) chooses that address, and records it as a "lease".
 type site struct {
 	claim.Placement              // the outcome to report in the Gateway's status
 	listenAddresses []netip.Addr // the addresses to listen on, unless onAllListeners is set
@@ -39,8 +38,8 @@ func (st *Stage) chooseSite(gateway *core.Entry, input *ipam.Input) {
 		return !st.isPoolAddress(a, leased, input.Pools)
 	})
 	hasPoolAddress := len(leased) > 0 || len(poolAddressesInStatus) > 0
-	// A Gateway whose request is invalid keeps its current addresses, and gets no new ones. For addresses of the hosts, that is done here. For
-	// a pool address, the allocator does it, so such a Gateway goes on to the end of this function.
+	// A Gateway whose request is invalid keeps its current addresses, and gets no new ones. If they are addresses of the hosts, it keeps them
+	// here. If it has a pool address, it reaches requestPoolAddresses below, and the allocator leaves that address to it.
 	isInvalid := request.HasInvalidRequest
 	if isInvalid && !hasPoolAddress {
 		st.keepCurrentHostAddresses(chosen, request.Status.Addresses)
@@ -122,8 +121,8 @@ func (st *Stage) useWantedHostAddresses(chosen *site, wanted []netip.Addr) {
 // statusHasHostAddress reports whether the Gateway's status shows an address of the edge hosts.
 func (st *Stage) statusHasHostAddress(request *claim.Addresses, input *ipam.Input) bool {
 	return slices.ContainsFunc(request.Status.Addresses, func(a netip.Addr) bool {
-		// The last test finds the addresses on the hosts' own interfaces. input.Reserved lists the addresses that the allocator must not assign,
-		// each with its owner.
+		// input.Reserved maps each address that the allocator must not assign to its owner. With it, the addresses on the hosts' own interfaces
+		// count too.
 		return st.isListenOrPublicAddress(a) || input.Reserved[a] == ownerEdgeHost
 	})
 }
@@ -205,7 +204,7 @@ func (st *Stage) applyLeases(leases []ipam.Lease, problems []problem.Problem) []
 		if s := st.Gateways.Sites[l.Owner]; s != nil {
 			s.Addresses = ipam.IPsOf(l.Assigned)
 			s.listenAddresses = ipam.IPsOf(l.Served)
-			// An address is pending while it is assigned but not served, which lasts until it appears in the Gateway's status.
+			// An Assigned address is written into the Gateway's status, and is Served once it appears there. Until then, it is pending.
 			s.Pending = slices.ContainsFunc(s.Addresses, func(a netip.Addr) bool { return !slices.Contains(s.listenAddresses, a) })
 		}
 	}

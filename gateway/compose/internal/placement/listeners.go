@@ -16,29 +16,25 @@ import (
 )
 
 // Gateways holds the result of placing the listeners of all Gateways, which means giving them their ports and certificates. Listeners
-// compete for addresses and ports, so all are placed again when one changes. Ordinary changes of HTTP routes do not cause that. A
-// "closed" listener serves no traffic.
+// compete for addresses and ports, so all are placed again when one changes. Ordinary changes of HTTP routes do not cause that.
 //
-// A site says on which addresses a Gateway listens: those of the edge hosts, or its own address from a pool. A slot is one address and
-// port, with the listeners that have it. For example, two HTTPS listeners with different hostnames can share the slot 192.0.2.20:443.
-// The model is the resulting configuration of the proxy.
-//
-// A plain "listener" belongs to a Gateway. A "configured listener" is an nginx socket from headgate.yaml, such as 0.0.0.0:443.
-// Every nginx socket has the type model.Listener.
+// In this file, a plain "listener" belongs to a Gateway, and serves no traffic if it is "closed". A "configured listener" is an nginx
+// socket from headgate.yaml, such as 0.0.0.0:443. Every nginx socket has the type model.Listener.
 type Gateways struct {
 	gatewayParts
-	Sites               map[claim.Key]*site // the addresses of each Gateway
-	Model               *model.Gateways
-	sockets             []model.Listener // all of nginx's listening sockets; nil without Gateways
-	portsOnHosts        []uint16         // the ports that Gateways open on the hosts' addresses
-	ingressHasCustomTLS bool             // Some Ingress host has its own client CA or ciphers.
+	Sites               map[claim.Key]*site // where each Gateway listens: on the edge hosts' addresses, or on its own address from a pool
+	Model               *model.Gateways     // the resulting configuration for the proxy
+	sockets             []model.Listener    // all of nginx's listening sockets; nil without Gateways
+	portsOnHosts        []uint16            // the ports that Gateways open on the hosts' addresses
+	ingressHasCustomTLS bool                // Some Ingress host has its own client CA or ciphers.
 }
 
 // gatewayParts holds the results that a gatewayBuild collects, and that Gateways keeps afterwards.
 type gatewayParts struct {
 	Placements    map[snapshot.Key]*claim.Placement // the outcome for each Gateway, for its status
 	OpenListeners map[model.ListenerID]*Listener    // excludes closed listeners
-	Slots         slots                             // the owner of each address and port
+	// Slots says who has each address and port. For example, two HTTPS listeners with different hostnames can share the slot 192.0.2.20:443.
+	Slots slots
 	// lookedUpSecrets are all Secrets that were examined. A change to any of them causes a new placement. servedSecrets are those among them
 	// whose certificates are in the model.
 	lookedUpSecrets, servedSecrets map[snapshot.Key]struct{}
@@ -108,13 +104,11 @@ func (st *Stage) PlaceListeners(changedHosts []model.HostKey) bool {
 	for _, l := range st.Leases {
 		g.addressesByOwner[l.Owner] = l.Served
 	}
-	// Gateways compete by age with the other users of ports, such as LoadBalancer Services. in.WithStreams has an entry for each of these
-	// objects. e.Parsed is an object's current version. e.Served is the version in use, and is nil if the object belongs to another
-	// controller.
+	// Gateways compete by age with the other users of ports, such as LoadBalancer Services. in.WithStreams has an entry for each of them.
 	for _, e := range slices.SortedFunc(maps.Keys(in.WithStreams), core.CompareAge) {
 		if s := out.Sites[e.Parsed.Key()]; s != nil {
 			g.placeGateway(e, s)
-		} else if e.Served != nil {
+		} else if e.Served != nil { // Served is the version in use. It is nil if the object belongs to another controller.
 			g.reserveStreams(e) // The object is not a Gateway, so only reserve its TCP and UDP ports.
 		}
 	}
@@ -132,7 +126,8 @@ func (st *Stage) PlaceListeners(changedHosts []model.HostKey) bool {
 	st.CertificateOrders.Stale = st.CertificateOrders.Stale || !slices.Equal(g.Orders, out.Orders)
 	out.gatewayParts = g.gatewayParts
 	out.ingressHasCustomTLS = ingressHasCustomTLS
-	in.DirtyStreams = true // A later stage builds the TCP and UDP streams from the listeners. This makes it run, and it clears the flag.
+	// A later stage builds the TCP and UDP streams from the listeners. Setting this flag makes that stage run, which then clears it.
+	in.DirtyStreams = true
 	g.assembleModel()
 	st.AllProblems.Set("listeners", "", g.problems) // replaces the earlier problems of all listeners
 	return true
@@ -268,12 +263,12 @@ func (g *gatewayBuild) assembleModel() {
 }
 
 // addPorts adds each port that nginx serves, with a table from hostname to listener. For example, the table for 192.0.2.1:443 has the
-// listeners of that slot and those on 0.0.0.0:443. The latter are left out if 192.0.2.1 is dedicated to certain Gateways, which means
-// that it comes from a pool or that the configuration reserves it for them.
+// listeners on that address, and those on 0.0.0.0:443.
 func (g *gatewayBuild) addPorts(m *model.Gateways) {
 	listeners := map[model.ListenerID]*model.PortListener{}
 	for _, s := range g.Slots.ServedByProxy() {
-		// The port is shared with Ingresses if a configured listener covers it, and the address is not dedicated to certain Gateways.
+		// An address is dedicated to certain Gateways if it comes from a pool, or if the configuration reserves it for them. It then serves no
+		// Ingresses, and does not get the listeners on 0.0.0.0. Any other port is shared with Ingresses if a configured listener covers it.
 		configuredIndex := g.configuredListenerIndex(s.address)
 		isDedicated := s.onPoolAddress || g.Options.IsExclusive(s.address.Addr())
 		port := &model.Port{
@@ -281,8 +276,8 @@ func (g *gatewayBuild) addPorts(m *model.Gateways) {
 		}
 		hasOpenListener := false
 		for _, overlappingSlot := range g.Slots.overlapping(s.address, model.TCP, isDedicated) {
-			// If s is 0.0.0.0:443, it overlaps the slots of all specific addresses, whose listeners do not belong in its table. So take only s
-			// itself, and the slot of the wildcard address.
+			// A table gets the listeners of its own slot and of the slot on 0.0.0.0. So the table of 0.0.0.0:443 must skip 192.0.2.1:443, although
+			// the two overlap.
 			if overlappingSlot != s && !overlappingSlot.address.Addr().IsUnspecified() {
 				continue
 			}

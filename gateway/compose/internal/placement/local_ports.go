@@ -105,7 +105,8 @@ func (g *gatewayBuild) checkUDP(l *Listener, faults *claim.ListenerFaults) {
 	if l.Protocol != claim.ListenUDP || l.onPoolAddress {
 		return
 	}
-	// In a full conflict, the other program has the port on all addresses that a covers. In a partial conflict, it has only some of them.
+	// A conflict is full or partial. For a listener on 0.0.0.0:53, a program on 0.0.0.0:53 is a full conflict, and a program on 192.0.2.1:53
+	// is a partial one.
 	var fullConflict, partialConflict string
 	listensOnVIP := false
 	for _, a := range l.Addresses {

@@ -82,9 +82,10 @@ func (all slots) add(l *Listener, a netip.AddrPort) {
 	s.nameBytes += l.nameBytes()
 }
 
-// overlapping lists the slots that would get some of the connections to an address, sorted. For 192.0.2.1:443, these are its own slot and
-// that of 0.0.0.0:443. For 0.0.0.0:443, they are all IPv4 slots on that port, except those on pool addresses. Set dedicated to true for an
-// address that 0.0.0.0 and :: do not cover, such as a pool address. The result then has at most the address's own slot.
+// overlapping lists the slots that would get some of the connections to an address, sorted. For example:
+//   - For 192.0.2.1:443, these are its own slot and that of 0.0.0.0:443.
+//   - For 0.0.0.0:443, they are all IPv4 slots on that port, except those on pool addresses.
+//   - For a dedicated address, there is at most its own slot. That is an address which 0.0.0.0 and :: do not cover, such as a pool address.
 //
 //nolint:revive // flag-parameter: a property of the address
 func (all slots) overlapping(a netip.AddrPort, transport model.Transport, dedicated bool) []*slot {
@@ -121,7 +122,8 @@ func (all slots) ServedByProxy() []*slot {
 
 func compareSlots(x, y *slot) int { return x.address.Compare(y.address) }
 
-// DescribeListenerAt describes the Gateway listener that already uses a stream's port, or returns "". dedicated is passed to overlapping.
+// DescribeListenerAt describes the Gateway listener that already uses a stream's port, or returns "". dedicated is true if listeners on
+// 0.0.0.0 and :: do not cover the stream's address.
 func (all slots) DescribeListenerAt(stream *model.Stream, dedicated bool) string {
 	for _, s := range all.overlapping(stream.Address, stream.Transport, dedicated) {
 		if s.Listeners != nil {
@@ -213,8 +215,7 @@ func (g *gatewayBuild) checkSlotSharing(l *Listener, a netip.AddrPort, s *slot, 
 		return
 	}
 	// The configuration may reserve 192.0.2.1 for certain Gateways, which makes that address "exclusive". It then has its own table of
-	// hostnames, so its hostnames cannot conflict with those of 0.0.0.0:443, and the checks below are skipped. The check of the schemes above
-	// was still needed, because the two may share a socket.
+	// hostnames, which cannot conflict with that of 0.0.0.0:443. The two may still share a socket, which is why their schemes had to match.
 	eitherIsExclusive := g.Options.IsExclusive(a.Addr()) || g.Options.IsExclusive(s.address.Addr())
 	if s.address != a && eitherIsExclusive {
 		return

@@ -18,8 +18,8 @@ const (
 
 	// All namespaces together may have totalQuotaFactor times the ports and sockets of one namespace.
 	totalQuotaFactor = 4
-	// MaxPortNameBytes limits the hostnames on one address and port. The proxy stores them in one record, whose size is limited.
-	// That record needs room for twice this size, because 192.0.2.1:443, for example, also gets the hostnames of 0.0.0.0:443.
+	// MaxPortNameBytes limits the size of the hostnames on one address and port. The proxy stores them in one record, whose size is limited. A
+	// record can hold twice this size, because the one for 192.0.2.1:443, for example, also gets the hostnames of 0.0.0.0:443.
 	MaxPortNameBytes = 480 << 10
 )
 

@@ -71,8 +71,8 @@ func (l *Listener) handleMissingCertificate(faults *claim.ListenerFaults) {
 	if l.HasCertificatePerRoute { // A wildcard listener gets an ACME certificate for the hostname of each of its routes instead.
 		return
 	}
-	// A listener for plain HTTP, TCP, UDP or TLS passthrough needs no certificate. A listener with the protocol TLS terminates TLS only if it
-	// has a source of certificates: certificateRefs, or earlier ACME orders.
+	// An HTTPS listener always terminates TLS. A listener with the protocol TLS does so only if it has certificateRefs, or certificates from
+	// earlier ACME orders. Any other listener needs no certificate.
 	hasCertificateSource := len(l.Certificates) > 0 || len(l.StoredCertificates) > 0
 	if terminatesTLS := isHTTPS || hasCertificateSource; !terminatesTLS {
 		return
@@ -159,12 +159,11 @@ func (g *gatewayBuild) overlappingCertificates(listeners []claim.PortListener) m
 				overlapping[id] = true
 			}
 		}
-		// The listeners with the wildcard remain to be marked. If there are several, they overlap each other, so the loop above marks them when
-		// certName is the wildcard itself.
+		// Now mark the listeners with the wildcard. If there are several, they overlap each other, and the loop above marks them in the round for
+		// *.example.com itself. That leaves the case of a single one, which overlaps if another listener has shop.example.com.
 		if len(wildcardIDs) > 1 {
 			continue
 		}
-		// At most one listener has the wildcard. That listener overlaps too, if another listener has the name that the wildcard covers.
 		for id := range wildcardIDs {
 			if containsOtherListener(ids, id) {
 				overlapping[id] = true

@@ -325,16 +325,15 @@ func (w *filterWorld) OwnListenerUpstream(url *claim.URL) model.UpstreamID {
 
 // localAddressOf returns an address at which this host reaches one of its own listeners.
 //
-// For a listener on all addresses, it avoids 127.0.0.1, because a call to that address also comes from it. Users write an IP allow-list of
-// just 127.0.0.1 to keep everybody out. The author of any policy can cause this call, and could thus get past such a list.
+// For a listener on all addresses, it avoids 127.0.0.1, because the call would then also come from 127.0.0.1. Users write an IP allow-list
+// with only that address to keep everybody out. The author of any policy can cause this call, and must not get past such a list with it.
 func (r *urlResolver) localAddressOf(listener model.Listener) (_ netip.Addr, found bool) {
 	bound := listener.Address.Addr()
 	if !bound.IsUnspecified() {
 		return bound, true
 	}
 	for _, hostAddress := range r.Options.OwnAddresses {
-		// Skip virtual IPs, which can move to another host. DeniedAddresses, the addresses that backends may not have, gives the reason VIP for
-		// them.
+		// Skip virtual IPs, which can move to another host. To recognize one, ask for the reason why it may not be used as a backend.
 		isVirtualIP := r.DeniedAddresses.WhyAddressRefused(hostAddress) == reach.VIP
 		if hostAddress.IsGlobalUnicast() && hostAddress.Is4() == bound.Is4() && !isVirtualIP {
 			return hostAddress, true

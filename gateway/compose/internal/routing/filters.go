@@ -52,7 +52,7 @@ func (b *Builder) addFilters(claimed *ClaimedPath, route *model.Route) string {
 		return why
 	}
 	b.applyDeliverySettings(claimed, route) // Gateway API deadlines, retries and backend TLS
-	// The dialect implements the steps that differ between Ingresses and Gateway API routes.
+	// Apply the last changes, which differ between Ingresses and Gateway API routes. b.dialect implements them for the kind of this path.
 	why := b.dialect.Finish(claimed, route)
 	route.Profile.Steps = len(route.Filters) > 0 // Enable the nginx phases that run filters.
 	return why

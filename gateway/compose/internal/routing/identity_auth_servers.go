@@ -24,9 +24,8 @@ import (
 // points its auth-url at an ExternalName Service that leads to shop/app. Unless a ReferenceGrant allows that, X-User is stripped from
 // the requests to that server.
 //
-// The functions below learn from FindForgeableHeaders what to strip. In the example, the field target of its result is shop/app, and the
-// field setByRoute lists the identity headers that blog's route sets itself. If no other namespace is involved, or a grant exists, the
-// result is empty, and nothing is stripped.
+// FindForgeableHeaders says what to strip. In the example, its result has the target shop/app, and setByRoute lists the identity headers
+// that blog's route sets itself. The result is empty if no other namespace is involved, or if a grant exists.
 
 // stripForAuthServers removes forgeable identity headers from all authentication requests of a route. It returns a reason if the
 // route must fail closed, and otherwise "".
@@ -75,7 +74,7 @@ func (b *Builder) stripForAuthURL(route *model.Route) {
 	// Remove the headers that the target trusts, and the identity headers that the route sets itself.
 	trusted := b.trustedHeaderNames(forgeable.target)
 	namesToRemove := slices.Concat(trusted, forgeable.setByRoute)
-	// The route may add {name, value} pairs of its own to the authentication request. Remove the header of such a pair too if the target
+	// The route may also add headers of its own to the authentication request, as {name, value} pairs. Remove such a header if the target
 	// trusts it, or if it is a well-known identity header with a constant value.
 	for _, header := range auth.External.Headers {
 		writtenName, value := header[0], header[1]
@@ -155,8 +154,8 @@ func (b *Builder) stripFromWholeRoute(path *ClaimedPath, route *model.Route, ser
 	}
 
 	// The route's author may set an identity header, for example with a RequestHeaderModifier. That edit may run before the server is called,
-	// while the header is stripped only after all filters. The server would thus receive the forged value. Skipping the authentication is no
-	// option either, so the route fails closed.
+	// but the header is stripped only after all filters. The server would thus receive the forged value. The call to the server cannot be left
+	// out either, so the route must fail closed.
 	for _, rule := range headersSetByAuthor(route) {
 		if slices.Contains(forgeable.setByRoute, strings.ToLower(rule.Name)) {
 			why := fmt.Sprintf("the route sets the identity header %s, and its authentication server %s is in another namespace",

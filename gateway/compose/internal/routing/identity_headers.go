@@ -29,8 +29,8 @@ import (
 // blog that leads to app.shop.svc has no such policy. Without this file, that route would pass on an X-User that a client, or the route's
 // author, has made up.
 //
-// The entry point is stripIdentityHeaders. Its route is the proxy route that is being built, and path is the path of an Ingress or
-// Gateway API route from which it comes.
+// Start reading at stripIdentityHeaders. In this file, route is the proxy route that is being built, and path is the path of an Ingress or
+// Gateway API route from which it is made.
 
 // maxStrippedHeaders limits the headers that one route removes. The target's namespace decides which headers those are, and must not be
 // able to make another namespace's route arbitrarily large.
@@ -85,10 +85,10 @@ func (b *Builder) FindForgeableHeaders(route *model.Route, backend snapshot.Key)
 	}
 	// SeenServices lists what the route depends on. With this special key, the route is rebuilt when the target's trusted headers change.
 	b.SeenServices = append(b.SeenServices, core.KeyOfTrust(target))
-	// The target "trusts" the identity headers that its own routes set after a login. trustedBySource has those headers together with their
-	// sources, as in {"x-user", "shop/login"}, and counts the objects that send each. isTrusted has only the header names.
+	// The target "trusts" the identity headers that its own routes set after a login. A key of trustedBySource is such a header together with
+	// its source, as in {"x-user", "shop/login"}. The value counts the objects that send it.
 	trustedBySource := b.Inputs.TrustedHeaders[target]
-	isTrusted := map[string]bool{}
+	isTrusted := map[string]bool{} // the same headers, by name alone
 	for _, name := range b.trustedHeaderNames(target) {
 		isTrusted[name] = true
 	}
@@ -107,8 +107,8 @@ func (b *Builder) FindForgeableHeaders(route *model.Route, backend snapshot.Key)
 	// Check the headers that the route's author sets: those that the target trusts, and well-known identity headers.
 	for _, rule := range headersSetByAuthor(route) {
 		name := normalizeHeaderName(rule.Name)
-		// A variable in the value may hold a verified identity, as in `proxy_set_header Remote-User $remote_user`. That requires an access check,
-		// and route.Checks is "" for a route without any.
+		// A value with a variable may be a verified identity, as in `proxy_set_header Remote-User $remote_user`. That is only possible on a route
+		// that has an access check.
 		mayBeVerified := route.Checks != "" && strings.Contains(string(rule.Value), "$")
 		isUnverifiedIdentity := model.IsIdentityHeader(name) && !mayBeVerified
 		if isTrusted[name] || isUnverifiedIdentity {
@@ -156,8 +156,9 @@ func (b *Builder) stripIdentityHeaders(path *ClaimedPath, route *model.Route) st
 	pages, _ := model.FilterOf[errorpages.Filter](path.Path.Filters.List)
 	if pages.Service != "" {
 		// The route also sends requests to a Service that renders its error pages. Stripping headers for that Service would hide them from the
-		// real backend too, and many routes use error pages from another namespace. So strip only in two cases: the pages' Service replaces a
-		// missing backend and thus gets all requests, or it trusts some identity header.
+		// real backend too, and many routes use error pages from another namespace. So strip only in two cases:
+		//   - The pages' Service replaces a missing backend, and thus gets all requests.
+		//   - The pages' Service trusts some identity header.
 		forgeable := b.FindForgeableHeaders(route, path.Version.ServiceOf(claim.Backend{Service: pages.Service}))
 		if path.usesErrorBackend || len(b.Inputs.TrustedHeaders[forgeable.target]) > 0 {
 			why = cmp.Or(why, b.StripForgeableHeaders(path, route, forgeable))

@@ -18,16 +18,16 @@ import (
 // A profile is a combination of proxy settings that needs its own location in nginx.conf. Each one slows down reloads, so this file
 // limits the number of profiles, and shares it fairly between namespaces.
 //
-// Each route that needs a profile registers a "demand" for it. After all hosts are built, LimitProfiles computes the quota. For example,
-// suppose that the quota is 8 and a namespace demands 10 profiles. The profiles are ordered by the oldest object that needs each, and the
-// last two are denied. The affected hosts are then built again, and their paths with those profiles return 503.
+// Each route that needs a profile registers a "demand" for it. Routes are built in units: an Ingress host, a Gateway API route or an
+// EdgePolicy. After all units are built, LimitProfiles computes the quota.
 //
-// A "host" in this file is whatever is built as one unit: an Ingress host, a Gateway API route or an EdgePolicy.
+// For example, the quota is 8 and a namespace demands 10 profiles. The profiles are ordered by the oldest object that needs each, and the
+// last two are denied. The affected units are then built again, and their paths with those profiles return 503.
 
 // profileDemand records that an object needs a profile.
 type profileDemand struct {
 	profile   model.Profile
-	requester *claim.Claim // the oldest object on the host that needs it
+	requester *claim.Claim // the oldest object in the unit that needs it
 }
 
 // profileKey names a profile of a namespace.
@@ -38,43 +38,43 @@ type profileKey struct {
 
 // profileDemands tracks which profiles each namespace demands, and which of them are denied.
 type profileDemands struct {
-	hostCounts          map[string]map[model.Profile]int // namespace -> profile -> number of hosts that demand it
+	unitCounts          map[string]map[model.Profile]int // namespace -> profile -> number of units that demand it
 	denied              map[profileKey]struct{}
 	namespacesOverQuota map[string]struct{} // namespaces with denied profiles
-	changedNamespaces   map[string]struct{} // namespaces with a rebuilt host
+	changedNamespaces   map[string]struct{} // namespaces with a rebuilt unit
 	quota               int                 // how many profiles each namespace may currently have
 }
 
 func newProfileDemands() profileDemands {
 	return profileDemands{
-		hostCounts: map[string]map[model.Profile]int{}, denied: map[profileKey]struct{}{}, namespacesOverQuota: map[string]struct{}{},
+		unitCounts: map[string]map[model.Profile]int{}, denied: map[profileKey]struct{}{}, namespacesOverQuota: map[string]struct{}{},
 		changedNamespaces: map[string]struct{}{},
 	}
 }
 
-// use counts the demands of a host that has just been built.
+// use counts the demands of a unit that has just been built.
 func (p *profileDemands) use(all []profileDemand) {
 	for _, demand := range all {
 		namespace := demand.requester.Meta.Namespace
 		p.changedNamespaces[namespace] = struct{}{}
-		if p.hostCounts[namespace] == nil {
-			p.hostCounts[namespace] = map[model.Profile]int{}
+		if p.unitCounts[namespace] == nil {
+			p.unitCounts[namespace] = map[model.Profile]int{}
 		}
-		p.hostCounts[namespace][demand.profile]++
+		p.unitCounts[namespace][demand.profile]++
 	}
 }
 
-// release subtracts the demands of a host that has been removed or replaced.
+// release subtracts the demands of a unit that has been removed or replaced.
 func (p *profileDemands) release(all []profileDemand) {
 	for _, demand := range all {
 		p.changedNamespaces[demand.requester.Meta.Namespace] = struct{}{}
-		counts := p.hostCounts[demand.requester.Meta.Namespace]
+		counts := p.unitCounts[demand.requester.Meta.Namespace]
 		counts[demand.profile]--
 		if counts[demand.profile] == 0 {
 			delete(counts, demand.profile)
 		}
 		if len(counts) == 0 {
-			delete(p.hostCounts, demand.requester.Meta.Namespace)
+			delete(p.unitCounts, demand.requester.Meta.Namespace)
 		}
 	}
 }
@@ -135,7 +135,7 @@ func (st *Stage) LimitProfiles(extraServerBlocks int, units iter.Seq2[core.Unit,
 	for namespace := range st.profileDemands.changedNamespaces {
 		_, wasOverQuota := st.profileDemands.namespacesOverQuota[namespace]
 		switch {
-		case len(st.profileDemands.hostCounts[namespace]) > st.profileDemands.quota:
+		case len(st.profileDemands.unitCounts[namespace]) > st.profileDemands.quota:
 			youngestProfiles := profilesOldestFirst(units, namespace)[st.profileDemands.quota:]
 			st.setDenied(units, namespace, youngestProfiles)
 		case wasOverQuota:
@@ -148,7 +148,7 @@ func (st *Stage) LimitProfiles(extraServerBlocks int, units iter.Seq2[core.Unit,
 
 // MarkAllProfileQuotasChanged makes the next LimitProfiles look at every namespace.
 func (st *Stage) MarkAllProfileQuotasChanged() {
-	for namespace := range st.profileDemands.hostCounts {
+	for namespace := range st.profileDemands.unitCounts {
 		st.profileDemands.changedNamespaces[namespace] = struct{}{}
 	}
 }
@@ -156,11 +156,11 @@ func (st *Stage) MarkAllProfileQuotasChanged() {
 // profileQuota returns how many profiles each namespace may have. That is the lowest of three limits: the fixed limit per namespace, what
 // fits into nginx.conf, and the namespace's fair share of the total limit.
 func (st *Stage) profileQuota(extraServerBlocks int) int {
-	demands := make([]int64, 0, len(st.profileDemands.hostCounts))
-	for _, profiles := range st.profileDemands.hostCounts {
+	demands := make([]int64, 0, len(st.profileDemands.unitCounts))
+	for _, profiles := range st.profileDemands.unitCounts {
 		demands = append(demands, int64(min(len(profiles), st.MaxProfilesPerNamespace)))
 	}
-	fitsNginxConf := profileQuotaForServers(st.profileDemands.hostCounts, extraServerBlocks)
+	fitsNginxConf := profileQuotaForServers(st.profileDemands.unitCounts, extraServerBlocks)
 	// ShareLimit returns the highest limit per namespace at which the total fits a capacity. For the demands 90, 1 and 2 and the capacity 10,
 	// that is 7, because 7 + 1 + 2 = 10.
 	fairShare := fairshare.ShareLimit(demands, st.MaxTotalProfiles)
@@ -190,7 +190,7 @@ func profilesOldestFirst(units iter.Seq2[core.Unit, *Output], namespace string) 
 	return list
 }
 
-// setDenied replaces the denied profiles of a namespace, and marks the affected hosts and routes for rebuilding.
+// setDenied replaces the denied profiles of a namespace, and marks the affected units for rebuilding.
 func (st *Stage) setDenied(units iter.Seq2[core.Unit, *Output], namespace string, denied []model.Profile) {
 	// Collect the profiles that are newly denied, and those that are no longer denied.
 	changedProfiles := map[model.Profile]struct{}{}
@@ -224,22 +224,23 @@ func (st *Stage) setDenied(units iter.Seq2[core.Unit, *Output], namespace string
 	}
 }
 
-// profileQuotaForServers returns how many profiles a namespace may have so that nginx.conf stays within maxLocations. Namespaces that
-// demand the same profile share its location in nginx.conf. So if four namespaces demand one profile, each is charged a quarter of it. The
-// function finds the highest charge per namespace that fits, and rounds it down to whole profiles.
-func profileQuotaForServers(hostCounts map[string]map[model.Profile]int, extraServerBlocks int) int {
+// profileQuotaForServers returns how many profiles a namespace may have so that nginx.conf stays within maxLocations.
+//
+// Namespaces that demand the same profile share its location in nginx.conf. So if four namespaces demand one profile, each pays a quarter
+// of its cost. The function finds the highest cost per namespace at which the total still fits, and rounds it down to whole profiles.
+func profileQuotaForServers(profilesByNamespace map[string]map[model.Profile]int, extraServerBlocks int) int {
 	if extraServerBlocks == 0 {
 		return core.MaxProfiles
 	}
 	namespaceCountByProfile := map[model.Profile]int64{}
-	for _, profiles := range hostCounts {
+	for _, profiles := range profilesByNamespace {
 		for p := range profiles {
 			namespaceCountByProfile[p]++
 		}
 	}
 	const profileCost = 1 << 20 // the cost of a whole profile; large, so that its fractions can be integers
-	demands := make([]int64, 0, len(hostCounts))
-	for _, profiles := range hostCounts {
+	demands := make([]int64, 0, len(profilesByNamespace))
+	for _, profiles := range profilesByNamespace {
 		var cost int64
 		for p := range profiles {
 			cost += profileCost / namespaceCountByProfile[p]

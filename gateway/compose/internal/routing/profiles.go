@@ -10,9 +10,9 @@ import (
 	"headgate/gateway/model"
 )
 
-// profileCounts counts the hosts that use each profile. A profile is a combination of proxy settings with its own location in
-// nginx.conf, so adding one needs a reload. Counting avoids a scan of all routes, which takes milliseconds with 50,000 routes.
-// For example, all routes that send gRPC with otherwise default settings share one profile.
+// profileCounts counts the units (Ingress hosts and Gateway API routes) that use each profile. A profile is a combination of proxy settings
+// with its own location in nginx.conf, so adding one needs a reload. For example, all routes that send gRPC with otherwise default settings
+// share one profile. Counting avoids a scan of all routes, which takes milliseconds with 50,000 routes.
 type profileCounts struct {
 	usageByProfile map[model.Profile]*profileUsage
 	sortedCache    []model.Profile // the cached result of sorted, or nil if it is stale
@@ -24,7 +24,7 @@ type profileCounts struct {
 
 type profileUsage struct {
 	name      string
-	hostCount int
+	unitCount int
 }
 
 func newProfileCounts() profileCounts {
@@ -37,14 +37,14 @@ func (c *profileCounts) use(profiles []model.Profile) {
 			c.usageByProfile[p] = &profileUsage{name: p.Name()}
 			c.sortedCache = nil
 		}
-		c.usageByProfile[p].hostCount++
+		c.usageByProfile[p].unitCount++
 	}
 }
 
 func (c *profileCounts) release(profiles []model.Profile) {
 	for _, p := range profiles {
-		c.usageByProfile[p].hostCount--
-		if c.usageByProfile[p].hostCount == 0 {
+		c.usageByProfile[p].unitCount--
+		if c.usageByProfile[p].unitCount == 0 {
 			delete(c.usageByProfile, p)
 			c.sortedCache = nil
 		}
@@ -89,9 +89,9 @@ func (st *Stage) preloadedProfiles() []model.Profile {
 	h2c.Protocol = model.ProtocolGRPC
 	h2c.RequestUnbuffered = false
 
-	// The list starts with two profiles that can run filters: the default profile, in which redirects run, and the buffered profile. Rules
-	// with deadlines or retries need further variants, in which Lua controls each try.
+	// Start with the default profile, in which redirects run, and the buffered profile. Both must be able to run filters.
 	all := []model.Profile{ForFilters(st.DefaultProfile), ForFilters(buffered)}
+	// A rule with a deadline or retries needs a further variant, in which Lua controls each try.
 	all = append(all, deadlineAndRetryVariants(ForFilters(buffered))...)
 	// Each protocol (HTTP/1, cleartext HTTP/2 and gRPC) needs its plain profile, the variant for filters, and the variants for deadlines and
 	// retries.
@@ -116,8 +116,8 @@ func (st *Stage) modelProfiles(gateways *model.Gateways) []model.Profile {
 		counts.preloaded = st.preloadedProfiles()
 		counts.use(counts.preloaded)
 	}
-	// Even without a Gateway, a policy may call a server over TLS, which needs a profile of its own. The TLS settings of each such call are
-	// stored in st.sharedValues, under a name that starts with delivery.TLSPrefix. So such a name shows that the profile is needed.
+	// Even without a Gateway, a policy may call a server over TLS, which needs a profile of its own. Each such call stores its TLS settings in
+	// st.sharedValues, under a name that starts with delivery.TLSPrefix. So look for such a name.
 	hasTLSCalls := len(model.SharedWithPrefix(delivery.TLSPrefix, st.sharedValues.Sorted())) > 0
 	if !hasTLSCalls {
 		counts.release(counts.forTLSCalls)

@@ -55,9 +55,9 @@ func (b *Builder) applyProxySettings(r *model.Route, settings *claim.Proxying) {
 
 // bodyClass returns the body size limit that nginx itself enforces for a route.
 //
-// Each distinct value needs its own profile (a location in nginx.conf). Most limits are therefore rounded up to a shared class, and
-// can change without a reload. For example, with a limit of 5 MiB, nginx enforces 16 MiB and Lua enforces 5 MiB. Lua can check a body
-// of unknown length only after nginx has read it.
+// Each distinct value needs its own profile (a location in nginx.conf), and so a reload. To avoid that, most limits are rounded up to a
+// shared class, and Lua enforces the exact limit. For example, with a limit of 5 MiB, nginx enforces 16 MiB and Lua enforces 5 MiB. But Lua
+// can check a body of unknown length only after nginx has read it.
 func (st *Stage) bodyClass(r *model.Route) model.BodyClass {
 	limit := r.MaxBodyBytes
 	defaultLimit := st.Options.DefaultMaxBodyBytes
@@ -68,8 +68,8 @@ func (st *Stage) bodyClass(r *model.Route) model.BodyClass {
 	if r.Profile.StreamsRequestBody() {
 		return model.ExactBody(limit)
 	}
-	// nginx must also enforce the exact limit if Lua controls the route's retries, which is what Supervised means. On such a route, a
-	// rejection by Lua would look like a failed try, and be retried.
+	// Supervised means that Lua controls the route's retries. A rejection by Lua would then look like a failed try, and be retried. So nginx
+	// must enforce the exact limit here too.
 	if r.Profile.Supervised {
 		return model.ExactBody(limit)
 	}
@@ -158,8 +158,8 @@ const (
 // applyBufferSettings applies nginx's proxy_buffer_size, proxy_buffers and proxy_busy_buffers_size. Sizes are in KiB.
 func applyBufferSettings(profile *model.Profile, settings *claim.Proxying) {
 	if settings.BufferSize > 0 {
-		// BufferKiB raises a size between 4 and 32 KiB to 32 KiB, which is headgate's default. The reason is that ingress-nginx's default is only
-		// 4 KiB. So an annotation that asks for 8 KiB was meant to enlarge the buffer, and must not shrink it here.
+		// ingress-nginx's default is 4 KiB, and headgate's is 32 KiB. An annotation that asks for 8 KiB was meant to enlarge the buffer, and must
+		// not shrink it here. So BufferKiB raises a size between the two defaults to 32 KiB.
 		requested := model.Profile{BufferSize: settings.BufferSize}
 		profile.BufferSize = zeroIfDefault(requested.BufferKiB(), model.DefaultBufferKiB)
 	}

@@ -85,9 +85,9 @@ func (b *Builder) Route(claimed *ClaimedPath, match model.Match, inline []model.
 		b.finishRoute(claimed, route)
 		return route
 	}
-	// Find the backend, or else the Service from the default-backend annotation. If there is neither, the route can still be served if it has
-	// an nginx snippet that responds by itself, such as "return 301". respondWithoutBackend then finishes the route.
+	// Find the backend, or else the Service from the default-backend annotation.
 	ref, hasStickyCookie, backendError := b.resolveBackendOrFallback(claimed)
+	// A route without a backend can still be served if it has an nginx snippet that responds by itself, such as "return 301".
 	if backendError != "" && closedReason == "" {
 		finished := b.respondWithoutBackend(claimed, route)
 		if finished {
@@ -164,9 +164,10 @@ func (b *Builder) cachedBackend(ref upstream.Ref) sharedBackend {
 	return s
 }
 
-// resolveBackend returns the upstream of a path, and whether that upstream has a sticky cookie that takes the route's path as its Path
-// attribute. If there is no upstream, it returns the reason as its last result. It also records a problem if the Service or the port is
-// missing.
+// resolveBackend has three results:
+//  1. The upstream of the path.
+//  2. Whether that upstream has a sticky cookie that takes the route's path as its Path attribute.
+//  3. The reason why there is no upstream, or "". If the Service or the port is missing, a problem is recorded too.
 func (b *Builder) resolveBackend(claimed *ClaimedPath) (upstream.Ref, bool, string) {
 	backend := claimed.Path.Backend
 	if backend.Invalid != "" {
@@ -232,8 +233,8 @@ func (b *Builder) CheckForeignProtection(claimed *ClaimedPath, key snapshot.Key)
 		foreign.AcceptRisk(findings)
 	}
 	for _, f := range findings {
-		// Avoid reporting the same problem once per path. Consecutive paths often lead to the same Service, so it is enough to search the last
-		// len(findings) problems, which are those of the previous path in that case.
+		// Consecutive paths often lead to the same Service, and the same problem must not be reported for each. It is enough to search the last
+		// len(findings) problems, because those are the ones that the previous path would have added.
 		p := f.Problem(claimed.Version.Claim, claimed.Fields().Whole)
 		recentStart := max(0, len(b.Problems)-len(findings))
 		if !slices.Contains(b.Problems[recentStart:], p) {

@@ -69,7 +69,7 @@ func New(state *core.State, certificates *certs.Stage, upstreams *upstream.Stage
 	}
 }
 
-// CopyRejectedProfiles copies the rejected profiles from the stage of another builder.
+// CopyRejectedProfiles copies the record of the profiles that nginx has rejected, for a new Builder that replaces an earlier one.
 func (st *Stage) CopyRejectedProfiles(from *Stage) {
 	st.NginxErrorsByName = maps.Clone(from.NginxErrorsByName)
 }
@@ -96,7 +96,7 @@ func (st *Stage) ConfigMaps() []snapshot.Key {
 // 503. Existing routes stay as they are until their host is rebuilt for another reason.
 func (st *Stage) RejectProfileWithoutRebuild(profileName, why string) {
 	isDefaultProfile := profileName == ""
-	canLookUpNames := st.Options.ProfileName != nil // Without that function, a route cannot find out the name of its profile.
+	canLookUpNames := st.Options.ProfileName != nil // Routes need this function to look up their profile in NginxErrorsByName.
 	if !isDefaultProfile && canLookUpNames {
 		st.NginxErrorsByName[profileName] = why
 	}

@@ -18,9 +18,9 @@ import (
 
 // urlResolver finds the upstream for a URL that the proxy itself calls, such as an auth-url or a mirror target.
 //
-// The resolver adds everything that it looks up to the Builder's SeenServices, so that the route is rebuilt when any of that changes.
-// Despite its name, that list also takes made-up keys for other dependencies: a DNS name (KeyOfName), or the ReferenceGrants of a namespace
-// (KeyOfGrants).
+// The route must be rebuilt when anything changes that the resolver has looked up. So the resolver adds each such dependency to the
+// Builder's SeenServices. Besides Services, that list takes made-up keys for a DNS name (KeyOfName), and for the ReferenceGrants of a
+// namespace (KeyOfGrants).
 type urlResolver struct {
 	*Builder
 	version  *versions.Version // the object that contains the URL
@@ -50,8 +50,10 @@ func (r *urlResolver) resolveURL() (remote model.Remote, why string) {
 		host = strings.ReplaceAll(host, model.HostOfRequest, string(name))
 	}
 	remote.Host = host
-	// There are three cases. A name such as auth.shop.svc is certainly a Service. The route's own hostname, on a port of this gateway, needs
-	// no upstream, and takes neither branch. Any other name is resolved through DNS.
+	// There are three cases:
+	//   - A name such as auth.shop.svc is certainly a Service.
+	//   - The route's own hostname, on a port of this gateway, needs no upstream.
+	//   - Any other name is resolved through DNS.
 	if service, certain := snapshot.ServiceOfName(remote.Host); certain {
 		remote.Upstream, why = r.serviceUpstream(service)
 	} else if !r.isOwnHost(remote.Host) {
@@ -122,9 +124,10 @@ func (r *urlResolver) serviceUpstream(key snapshot.Key) (model.UpstreamID, strin
 // Only DNS decides whether a name belongs to this gateway. If an Ingress with that hostname were enough, any tenant could create an Ingress
 // for login.example.com, and receive the calls that are meant for the real authentication server.
 func (r *urlResolver) externalUpstream(name string) (model.UpstreamID, string) {
-	// Rebuild the route when the DNS result changes. Register the upstream even if it ends up unused, so that the daemon keeps resolving the
-	// name. The variant ByURL says that the upstream's Service field holds a hostname instead of a real Service.
+	// Rebuild the route when the DNS result changes.
 	r.SeenServices = append(r.SeenServices, core.KeyOfName(name))
+	// Register the upstream even if it ends up unused, so that the daemon keeps resolving the name. With the variant ByURL, the field Service
+	// holds a hostname instead of a real Service.
 	id := r.useUpstream(upstream.Ref{
 		Service: snapshot.Key{Namespace: r.version.Meta.Namespace, Name: name}, Port: r.url.Port, Variant: core.ByURL,
 	})
@@ -139,7 +142,7 @@ func (r *urlResolver) externalUpstream(name string) (model.UpstreamID, string) {
 	// The URL fails if the proxy may call none of its addresses, and gets a warning if it may call only some.
 	refused := upstream.Refusals{}
 	for _, a := range addresses {
-		// IsEdge reports whether an address belongs to the edge hosts.
+		// IsEdge reports whether an address belongs to the edge hosts. The URL then leads back to this gateway, and needs no upstream.
 		if leadsToThisGateway := r.atGatewayPort() && r.DeniedAddresses.IsEdge(a); leadsToThisGateway {
 			// Ingress classes can have separate addresses. Record which class's hosts are served at this one.
 			if classes := r.Options.Settings.Classes; len(classes) > 0 {
