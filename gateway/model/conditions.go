@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// PathBeginning is a path type that compares plain text, so "/a" also matches "/ab". Users cannot choose it. If a rule's match is invalid,
-// headgate replaces the rule by a route that rejects all requests which the rule may have meant (Match.Vague). Only such routes use this
-// type.
+// PathBeginning is a path type that compares plain text, so "/a" also matches "/ab". Users cannot choose it. headgate uses it for a rule
+// whose match is invalid, such as the regex "/admin/(". That rule becomes a placeholder route, which rejects all requests that the rule may
+// have meant.
 const PathBeginning PathType = "beginning"
 
 // Conditions are the method, headers and query that a request must have to match a route. Only Gateway API routes have conditions.
@@ -41,7 +41,8 @@ const (
 // example, `/a|/b` becomes `(?-i)(?:/a|/b)\z`. The result needs no "^", because the proxy anchors every regex at the start.
 func WholeRegex(pattern string) string {
 	// The group "(?:...)" makes `\z` apply to all alternatives. But it hides the pattern's literal prefix, which the router uses to skip
-	// regexes that cannot match. So leave the group out if shapeOf is sure that the pattern has no top-level "|".
+	// regexes that cannot match. So leave the group out if the pattern has no top-level "|". shapeOf scans for that, and clears isSupported if
+	// the pattern is too complex to be sure.
 	if s := shapeOf(pattern); s.isSupported && !s.hasTopLevelAlternatives {
 		return caseSensitivePrefix + strings.TrimPrefix(pattern, "^") + `\z`
 	}
@@ -85,7 +86,8 @@ func (c *Conditions) String() string {
 	return strings.Join(parts, ", ")
 }
 
-// Equal reports whether both match the same requests in the same way. A Match is a path, plus the Conditions in its field When.
+// Equal reports whether both match the same requests in the same way. A Match is a path, plus the Conditions in its field When. Vague marks
+// the placeholder for an invalid rule.
 func (m Match) Equal(o Match) bool {
 	return m.Path == o.Path && m.Vague == o.Vague && m.When.Equal(o.When)
 }
@@ -127,8 +129,8 @@ func (r *Route) RuleField() string {
 	return "spec.rules[" + strconv.Itoa(int(r.Rule)-1) + "]"
 }
 
-// Prefixes is the sorted list of path prefixes in Route.Yields. A route holds it by pointer to save memory, because nearly all routes have
-// no such list.
+// Prefixes is the type of Route.Yields: a sorted list of the path prefixes, such as /blog, for which a route gives way to the routes of
+// other namespaces. A route holds it by pointer to save memory, because nearly all routes have no such list.
 type Prefixes []string
 
 // Size is an upper bound of the bytes that the list takes as JSON. The list may be nil.

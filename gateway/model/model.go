@@ -29,7 +29,7 @@ type Model struct {
 	Hosts        []*Host
 	Upstreams    sorted.List[*Upstream]
 	Certificates []*Certificate
-	// Identities are the TLS settings for connections to backends. Profiles reference them by ID.
+	// Identities are the TLS settings for connections to backends, such as the client certificate and the CA. Profiles reference them by ID.
 	Identities []*Identity
 	// FastCGI has the parameter sets that FastCGI profiles reference.
 	FastCGI []*FastCGI
@@ -87,8 +87,8 @@ type Settings struct {
 	DefaultCertificate CertificateID `json:"DefaultCertificate"`
 	// Classes are the Ingress classes that have addresses of their own.
 	Classes Classes `json:"Classes,omitempty"`
-	// ReservedHost may be served only by routes in the namespace ReservedFor, even if another namespace has a matching wildcard.
-	// "" reserves no host.
+	// ReservedHost is the hostname of headgate's dashboard, or "" for none. Only routes in the namespace ReservedFor may serve it, even if
+	// another namespace has a matching wildcard.
 	ReservedHost HostName `json:"ReservedHost,omitempty"`
 	ReservedFor  string   `json:"ReservedFor,omitempty"`
 	// DefaultProfile applies to routes without special proxy settings. Its directives are written directly into "location /".
@@ -167,8 +167,8 @@ type Host struct {
 	// Passthrough hands TLS connections for the host to the Stream of that server name. Routes then serve plain HTTP.
 	Passthrough bool `json:",omitzero"`
 	// Regex is true if the host has paths that are regular expressions. As in ingress-nginx, the annotation use-regex on one Ingress applies
-	// to the whole host. One exception keeps a new Ingress from taking requests away from older ones: the routes of older Ingresses may stay
-	// exact or prefix matches. If both a regex route and a prefix route match a request, PathMatch.Under decides.
+	// to the whole host. But a new Ingress must not take requests away from older ones, so their routes can remain exact or prefix matches. A
+	// host can thus have both kinds of routes. If both match a request, PathMatch.Under decides.
 	Regex bool
 	// Routes are sorted by precedence, and the first match wins. For Ingresses, exact paths come first, then prefixes from long to short.
 	// Regexes follow ingress-nginx's order, with longer patterns first. A Gateway API host uses the precedence of Gateway API.
@@ -192,10 +192,11 @@ const (
 type PathMatch struct {
 	Type  PathType
 	Value string
-	// Under is set only on a regex route, and decides between it and a prefix route of the same host. It is the literal text with which the
-	// regex begins, in lower case: "/shop/" for "/shop/[0-9]+". For request paths that start with this text, the regex outranks any shorter
-	// prefix route. So /shop/12 goes to the regex, and not to the prefix "/". A trailing "/" in Under also matches the end of the path, as in
-	// /shop.
+	// Under is set only on a regex route. It is the literal text with which the regex begins, in lower case: "/shop/" for "/shop/[0-9]+".
+	//
+	// It decides between the regex and a prefix route that matches too. For paths that start with Under, the regex wins over any shorter
+	// prefix. So /shop/12 goes to the regex, and not to the prefix "/". A trailing "/" in Under also matches the end of the path, so the path
+	// /shop counts as starting with "/shop/".
 	Under string
 }
 
@@ -215,8 +216,8 @@ type Route struct {
 	Variant Variant `json:",omitzero"` // set if several routes split the traffic of one rule
 	// Rule is the number of the rule in its HTTPRoute or GRPCRoute, starting at 1. It is only for display, and is not pushed.
 	Rule uint16 `json:",omitzero"`
-	// Invalid makes a route that cannot be served respond with 500 instead of 503. The Gateway API demands that if a backend or filter of the
-	// rule does not exist.
+	// Invalid matters if the route cannot be served. It then responds with 500 instead of the usual 503. The Gateway API demands that if a
+	// backend or filter of the rule does not exist.
 	Invalid bool `json:",omitzero"`
 	// NoAccessLog leaves the requests of the route out of the access log.
 	NoAccessLog bool
@@ -240,8 +241,8 @@ type Route struct {
 	Profile      Profile // the nginx directives of the route's location
 	// CookiePath is the path of the rule. It becomes the Path of a sticky cookie, unless the upstream sets its own. "" means "/".
 	CookiePath string
-	// PeerHost is the Host header for the backend, validated by ParsePeerHost. It may contain "$host". It takes effect only if the flag
-	// Profile.PeerHost is set.
+	// PeerHost is the Host header for the backend, validated by ParsePeerHost. It may contain "$host". nginx sends it only if the route's
+	// Profile has its flag PeerHost set too.
 	PeerHost string
 	// Trace is nil if the route follows Settings.Tracing.
 	Trace *RouteTrace `json:",omitempty"`
@@ -251,13 +252,13 @@ type Route struct {
 	// Policies lists the route's EdgePolicies as "namespace/name", the most specific last, even if the route is unavailable.
 	// The list is only for display, and is not pushed.
 	Policies []string `json:",omitempty"`
-	// Yields lists the path prefixes for which this route gives way to other namespaces. For example, this route matches "/" on shop.test, and
-	// a policy delegates /blog to the namespace blog. A rule of that namespace for /blog then wins over this route. It wins even if it is
-	// written for the hostname *.test, which would normally lose against shop.test.
+	// Yields lists the path prefixes for which this route gives way to other namespaces. Suppose that this route matches "/" on shop.test, and
+	// a policy delegates /blog to the namespace blog. A rule of that namespace for /blog then wins over this route. That holds even for a rule
+	// with the hostname *.test, although a wildcard normally loses against an exact hostname.
 	Yields *Prefixes `json:",omitempty"`
-	// Closings describe requests that the route must reject, because a rule that is not served would have protected them. For example, one
-	// object serves "/" to everyone, and another requires a login for /admin on the same hostname. If the second object loses the hostname to
-	// the first, the route for "/" must reject /admin.
+	// Closings describe requests that the route must reject, because they belong to a protected rule that is not served. Suppose that two
+	// objects claim shop.test. The first serves "/" to everyone, and the second requires a login for /admin. If the second object loses the
+	// conflict, requests for /admin would reach the route for "/" without a login. So that route must reject them.
 	Closings []Closing `json:",omitempty"`
 
 	// The remaining fields are not pushed. The daemon uses them to compare the access control of routes.

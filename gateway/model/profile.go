@@ -54,11 +54,11 @@ type Profile struct {
 	NoBrotli bool `json:"NoBrotli,omitzero"`
 	// Calls marks a profile that serves no clients, but only the subrequests of filters, such as those to an authentication server.
 	Calls bool `json:"Calls,omitzero"`
-	// Supervised means that Lua, instead of nginx directives, controls the retries and the TLS settings for the backend. The route's
-	// "delivery" filter sets both for each request. If that filter does not run, every TLS handshake with the backend fails (fail closed).
+	// Supervised means that Lua, instead of nginx directives, controls the retries and the TLS settings for the backend. A filter named
+	// "delivery" sets both for each request. If that filter does not run, every TLS handshake with the backend fails (fail closed).
 	Supervised bool `json:"Supervised,omitzero"`
-	// Filters means "only Gateway API filters". Those never hash passwords, so the profile does not need the thread pool that Basic
-	// authentication uses. The flag that enables filters is Steps, which is set too.
+	// Filters does not enable filters; Steps does that. Filters says that the routes have only Gateway API filters. Those never hash
+	// passwords, so the profile does not need the thread pool that Basic authentication uses.
 	Filters bool `json:"Filters,omitzero"`
 	// BodyFilter adds the Lua phase in which filters see the body of a response. It needs Steps.
 	BodyFilter bool `json:"BodyFilter,omitzero"`
@@ -180,12 +180,12 @@ func (p Profile) Name() string {
 	return "headgate_profile_" + hex.EncodeToString(sum[:16])
 }
 
-// Pool names the keepalive pools (upstream blocks in nginx.conf) that the profile may use. nginx reuses connections by address alone,
-// so each protocol and TLS identity needs separate pools. The result is one of:
+// Pool names the keepalive pools (upstream blocks in nginx.conf) that the profile may use. nginx reuses connections by address alone, so
+// each protocol and TLS identity needs separate pools.
 //
-//   - "" for the shared pools of plain HTTP;
-//   - a suffix such as "_grpc", for shared pools. There are 64 of them, and the proxy prepends the number of one, as in "07_grpc";
-//   - the full name of one pool, such as "headgate_https_" followed by an IdentityID.
+// A protocol without an identity has 64 numbered pools, which all its routes share. The result is then only the suffix of their names: ""
+// for plain HTTP, or for example "_grpc". The proxy prepends a number, as in "07_grpc". In all other cases, the result is the full name of
+// one pool, which begins with "headgate_".
 func (p Profile) Pool() string {
 	switch {
 	case p.Protocol == "" || p.Protocol == ProtocolHTTP:
@@ -193,8 +193,8 @@ func (p Profile) Pool() string {
 	case p.Protocol == ProtocolFastCGI:
 		return "headgate_fastcgi" // this pool has no keepalive
 	case p.Supervised && p.Protocol != ProtocolGRPC: // that leaves HTTPS and GRPCS
-		// Lua sets the TLS settings for each request, so a connection may not suit the next request. The pool "_unkept" therefore keeps no
-		// connections alive. The delivery filter may move a request from there to a pool that does.
+		// Lua sets the TLS settings for each request, so a connection may not suit the next request. This pool therefore keeps no connections
+		// alive ("unkept"). The delivery filter may move a request from there to a pool that does.
 		return "headgate_" + string(p.Protocol) + "_unkept"
 	case p.Identity != "":
 		return "headgate_" + string(p.Protocol) + "_" + string(p.Identity)

@@ -38,9 +38,9 @@ type Upstream struct {
 	SlowStart time.Duration // the time in which a new or recovered peer ramps up to its full share; 0 means at once
 	Check     *HealthCheck  // active health checks, run by the daemon; nil: none
 	Peers     []Peer        // sorted by address; empty: 503
-	// Reserve means that the pods are held in reserve, and requests normally go to the Service's ClusterIP. Peers then has the ClusterIP as a
-	// regular peer, and the pods marked as Draining, so that they are used only if no other peer is left. The flag lets the proxy eject the
-	// ClusterIP after a few failures, so that the pods take over. Without it, the proxy never ejects its only regular peer.
+	// Reserve is set if requests go to the Service's ClusterIP, and the pods are only a reserve. Peers then has the ClusterIP as its only
+	// regular peer. The pods are marked as Draining, so they are used only if no other peer is left. Normally the proxy never ejects its only
+	// regular peer. This flag lets it eject the ClusterIP after a few failures, so that the pods take over.
 	Reserve bool
 	// Outside is set if some peers may be outside the cluster, as with an ExternalName Service. Such a peer could send the request back
 	// to this gateway, so the proxy adds a CDN-Loop header to detect that.
@@ -49,15 +49,15 @@ type Upstream struct {
 	// The next three fields concern NodePorts. If the gateway cannot reach the pods' own addresses, the peers are the Service's
 	// NodePorts on the nodes, such as 192.0.2.5:30080.
 
-	// Reconnect is a short connect timeout, or 0 for none. A node may hand a connection to a dead pod, and would send all retransmitted SYNs
-	// to that same pod. So after this time, the proxy opens a new connection, which can reach another pod even through the same NodePort. It
-	// uses the same NodePort if there is no other peer. The first few reconnects do not count as retries.
+	// Reconnect is a short connect timeout, or 0 for none. A node may hand a connection to a dead pod, and then sends every retransmitted SYN
+	// to that same pod. A new connection can reach another pod. So after this time, the proxy connects again, through the same NodePort if
+	// there is no other peer. The first few reconnects do not count as retries.
 	Reconnect time.Duration
 	// Pods maps a NodePort to the pod behind it, if there is only one: 192.0.2.5:30080 to 10.244.1.7:8080. Sticky sessions are tied to
 	// the pod's address. So they survive when the gateway later reaches that pod directly.
 	Pods map[netip.AddrPort]netip.AddrPort `json:",omitempty"`
-	// NodePorts is only for UDP, and maps a directly reached pod to the NodePort on its node. When the gateway switches from the NodePort to
-	// the pod's address, this lets it keep the flows that began through the NodePort.
+	// NodePorts is only for UDP, and maps a pod to the NodePort on its node: 10.244.1.7:53 to 192.0.2.5:30053. The gateway may first reach a
+	// pod through the NodePort, and later directly. This map lets it keep the flows that began through the NodePort.
 	NodePorts map[netip.AddrPort]netip.AddrPort `json:",omitempty"`
 
 	// Clusters is nil unless the peers may come from several clusters.

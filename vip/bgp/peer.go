@@ -39,7 +39,7 @@ type peer struct {
 	openFailedAt    time.Time        // when the exchange of OPEN messages last failed
 	rejectionReason string           // why the router rejects connections, if it has said so since the last session was established
 	openOptions     openOptions      // adjusted if the router rejects this host's OPEN
-	link            linkState        // for unnumbered BGP, in which neighbors find each other by IPv6 router advertisements
+	link            linkState        // lets the router and this host find each other's addresses, if they are configured only by interface
 
 	mu                sync.Mutex         // guards the fields below
 	state             bgpconfig.Session  // the status that operators see
@@ -84,12 +84,13 @@ func (p *peer) run(ctx context.Context) {
 			p.markDown(ctx, newFault(bgpconfig.Lost, "this host has closed the session"), slog.LevelInfo)
 			return
 		}
-		// Reset the backoff only after a session that has lasted a while, so that a flapping session does not reconnect rapidly. The status still
-		// describes the session that has just ended, because markDown has not run yet.
+		// Reset the backoff only after a session that has lasted a while, so that a flapping session does not reconnect rapidly. markDown has not
+		// run yet, so the status still shows the ended session as established, with the time at which it began.
 		if previous := p.status(); previous.Established && time.Since(previous.Since) > maxRetryDelay {
 			pause = minRetryDelay
 		}
-		// Do not report an error that a different OPEN message may fix, such as a longer hold time.
+		// If the router has refused something in this host's OPEN message, such as a short hold time, try again with other options. Do not report
+		// that as an error.
 		adjusted := p.adjustOpenOptions(err)
 		if !adjusted {
 			p.markDown(ctx, err, slog.LevelWarn)
@@ -156,7 +157,7 @@ func (p *peer) updateAddressesAndBFD(ctx context.Context, router bgpconfig.Peer,
 
 // restartBFD starts BFD with the router, and stops the previous BFD session if there is one.
 func (p *peer) restartBFD(ctx context.Context, router bgpconfig.Peer, path peerPath) error {
-	router.Multihop = router.Multihop || path.viaGateway // an iBGP peer may be several hops away without that setting
+	router.Multihop = router.Multihop || path.viaGateway // An iBGP peer may be behind a gateway without being configured as multihop.
 	bfdLink, err := bfd.Open(ctx, path.source, router)
 	if err != nil {
 		return err

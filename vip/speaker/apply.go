@@ -21,8 +21,8 @@ func (m *machine) reconcileKernelAddresses(now time.Time) {
 	if m.nothingApplied && slices.ContainsFunc(m.vipStates, func(vip *vipState) bool { return vip.state == Init }) {
 		return // This process has just started. Keep the previous process's addresses until it is clear who owns them.
 	}
-	// If the kernel refuses one address of a VIP, the first call gives that VIP up. The second call then removes the VIP's other addresses.
-	// Otherwise the second call finds nothing to do.
+	// Apply twice, because the first call can change the desired addresses. If the kernel refuses one address of a VIP, that call gives the
+	// VIP up, and the second call then removes the VIP's other addresses. Normally the second call finds nothing to do.
 	if applied := m.applyIfNeeded(now); applied {
 		m.applyIfNeeded(now)
 	}
@@ -34,9 +34,9 @@ func (m *machine) applyIfNeeded(now time.Time) bool {
 	lifetime := m.wantedLifetime()
 	// triedAddresses and triedLifetime are the arguments of the last attempt, whether or not it succeeded.
 	changed := m.triedAddresses == nil || !sameAddresses(desired, m.triedAddresses) || lifetime != m.triedLifetime
-	// The addresses must be refreshed well before they expire. A timer wakes the machine for that after a sixth of the lifetime
-	// (refreshesPerLifetime is 6). The refresh is already due after a seventh. So if another event wakes the machine shortly before the timer,
-	// the refresh happens then, which saves a wake-up.
+	// The addresses must be refreshed well before they expire. A timer wakes the machine for that after 1/6 of the lifetime. But treat the
+	// refresh as due after 1/7 already. If another event wakes the machine between these two times, the refresh happens then, and the timer's
+	// wake-up is saved.
 	refreshAt := m.appliedAt.Add(lifetime / (refreshesPerLifetime + 1))
 	refreshDue := len(desired) > 0 && !now.Before(refreshAt)
 	// Another program may have changed the addresses. That only needs a repair if one of ours is really missing.
@@ -275,8 +275,8 @@ func (m *machine) buildMessage(now time.Time) *message {
 		MACAddresses: m.publishedMACAddresses(),
 	}
 	for _, vip := range m.vipStates {
-		// This host also lowers a VIP's priority if its configuration does not match the group's, for example because it reads another cluster.
-		// Set Impeded in that case too, because a member that understands grades takes the lowest priority for "down" only with that flag.
+		// A host whose configuration does not match the group's, for example because it reads another cluster, may have lowered its priority.
+		// Members that understand grades read the lowest priority as "down" only if Impeded is set, so set it in that case too.
 		isMismatched := vip.priorityLowered && m.mismatchesGroup()
 		if vip.impeded || isMismatched {
 			msg.Impeded = true

@@ -55,8 +55,8 @@ const (
 
 // bgpState is the part of a VIP's state that only BGP needs.
 type bgpState struct {
-	// combinedPath combines the paths of all addresses. Excluded is set if it is set for all addresses, and the other flags if they are set
-	// for any address.
+	// combinedPath sums up the paths of all addresses of the VIP. It is Excluded only if every address is excluded. For each other flag, one
+	// address is enough.
 	combinedPath        Path
 	kernelOnlyAddresses []netip.Addr // the addresses with Path.KernelOnly
 	addressesAlsoOnARP  []netip.Addr // the addresses with Path.WithARP, which are announced by both ARP and BGP
@@ -65,8 +65,8 @@ type bgpState struct {
 	withdrawnAt         time.Time // when this host last withdrew addresses of the VIP
 
 	// The next three fields matter in the mode ByAll, in which a host joins and leaves the set of hosts that announce the VIP.
-	joiningSince       time.Time // when this host told the others that it is about to announce the VIP; zero if it is not about to
-	leavingSince       time.Time // when better hosts began to serve the VIP; zero if there are none
+	joiningSince       time.Time // when this host gave notice that it will announce the VIP; zero unless it is about to
+	leavingSince       time.Time // since when this host has wanted to leave the VIP to better hosts; zero if it does not
 	withdrawnForHealth bool      // the VIP was withdrawn because of this host's health, and has not been announced since
 	servers            []Server  // the list that was last passed to Config.OnServersChange; must not be modified
 }
@@ -134,6 +134,7 @@ func (m *machine) bgpObstacle(vip *vipState) string {
 // anotherHostCanServe reports whether another live host of the group could serve the VIP.
 func (m *machine) anotherHostCanServe(vip *vipState) bool {
 	for _, peer := range m.members {
+		// lastMessage is the state that the host has published, and find returns its entry for this VIP.
 		if peer.alive && peer.canOwn(peer.lastMessage.find(vip.id)) {
 			return true
 		}
@@ -147,7 +148,7 @@ func (m *machine) anotherHostCanServe(vip *vipState) bool {
 func (m *machine) wantedScope(vip *vipState, now time.Time) announceScope {
 	switch {
 	case vip.isActiveOnLink() && len(vip.bgp.addressesAlsoOnARP) > 0:
-		// This host owns the VIP by ARP, and is configured to announce it by BGP as well.
+		// This host owns the VIP by ARP or NDP, and is configured to announce it by BGP as well.
 		return announceAll
 	case !vip.Mode.BGP():
 		return announceNone
@@ -157,7 +158,7 @@ func (m *machine) wantedScope(vip *vipState, now time.Time) announceScope {
 	case m.healthFor(vip).Ready: // the proxy is ready, or the VIP needs no proxy
 		return announceAll
 	case m.proxyHealth.Cause == ProxyUnresponsive && !m.isAnnouncedAbove(vip, tierNotReady):
-		// The proxy is only unresponsive, and no host with a ready proxy announces the VIP.
+		// The proxy is only unresponsive, and no better host announces the VIP. Every host with a ready proxy ranks above tierNotReady.
 		return announceAll
 	case m.proxyHealth.Cause != MustNotServe && vip.bgp.combinedPath.KernelOnly:
 		// The proxy cannot serve. Unless the whole host is forbidden to serve (MustNotServe), keep the addresses that the kernel forwards.
@@ -172,7 +173,8 @@ func (m *machine) advertise(now time.Time) {
 		return
 	}
 	if !m.startupWaitOver && m.advertised == nil {
-		return // still starting: an empty announcement would make routers drop the routes of the previous process
+		// This host is still waiting to hear from the others. An empty announcement would make routers drop the routes of the previous process.
+		return
 	}
 	for _, vip := range m.vipStates {
 		if scope := m.wantedScope(vip, now); scope != vip.bgp.scope {

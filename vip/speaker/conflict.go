@@ -13,13 +13,8 @@ import (
 // that shows whether another machine responds for the address. While it owns a VIP (the state Active), it defends the VIP against
 // conflicting announcements.
 //
-// A member is another host of the group. Its heartbeats first become overdue, and a little later time out. It is then "silent".
-//
-// machine is the state machine of all VIPs, and a vipState is the state of one VIP. Probes run in the background. Each gets a new token,
-// which the vipState keeps until the result arrives, and then sets to 0. The main kinds of probes are:
-//   - takeoverProbe: is the VIP free, so that this host can take it?
-//   - earlyProbe: the same question, asked in advance while the owner's heartbeats are only overdue.
-//   - rivalProbe: does another machine really respond for a VIP that this host owns?
+// Probes run in the background. Each gets a new token, by which its result is matched to it. A VIP's state (vipState) keeps the token until
+// the result arrives, and then sets it to 0.
 
 func (p runningProbe) awaitsResult() bool { return p.token != 0 }
 
@@ -37,23 +32,28 @@ func (m *machine) handleProbeResult(now time.Time, result probeResult) {
 			continue
 		}
 		switch {
-		case vip.group != nil && vip.group.probe.token == result.token: // a probe of addresses that were added to the VIP at run time
+		// Addresses were added to the VIP at run time. Are they free?
+		case vip.group != nil && vip.group.probe.token == result.token:
 			m.handlePendingProbe(vip, now, result)
-		case vip.takeoverProbe.token == result.token: // a probe before taking the VIP
+		// The VIP has no owner. Is it free, so that this host can take it?
+		case vip.takeoverProbe.token == result.token:
 			vip.takeoverProbe = runningProbe{}
 			m.handleTakeoverProbe(vip, now, result)
-		case vip.earlyProbe.token == result.token: // see probeEarly
+		// The same question, asked in advance while the owner's heartbeats were only overdue.
+		case vip.earlyProbe.token == result.token:
 			vip.earlyProbe.token = 0
 			vip.earlyProbe.foundFree = result.err == nil && m.otherResponder(result) == nil
-		case vip.rivalProbe.token == result.token: // see handleConflict
+		// This host owns the VIP. Does another machine respond for it too?
+		case vip.rivalProbe.token == result.token:
 			vip.rivalProbe = runningProbe{}
 			m.handleRivalProbe(vip, now, result)
 		}
 	}
 }
 
-// probeEarly probes a VIP when its owner's heartbeats become overdue, if this host is next in rank. If the heartbeats then time out, the
-// failover need not wait for a probe.
+// probeEarly probes a VIP in advance if this host would be its next owner. The present owner is a member, which is another host of the
+// group. A member's heartbeats first become overdue, and a little later time out, which makes it "silent". Probing while they are only
+// overdue means that the failover need not wait for a probe.
 func (m *machine) probeEarly(vip *vipState, owner *member, now time.Time) {
 	// A gap is a period in which the owner's heartbeats are overdue. Probe only once for each gap, and only soon after it began.
 	isNewGap := owner.overdueSince.After(vip.earlyProbe.began)
@@ -61,6 +61,7 @@ func (m *machine) probeEarly(vip *vipState, owner *member, now time.Time) {
 	if !isNewGap || !isRecentGap {
 		return
 	}
+	// Hold the election without the owner, to see whether this host would win.
 	successors := slices.DeleteFunc(m.candidates(vip, now), func(c election.Candidate) bool { return c.Host == owner.host })
 	next := election.Rank(vip.Name, successors)
 	if len(next) == 0 || next[0].Host != m.Host {
@@ -108,7 +109,7 @@ func (m *machine) handleTakeoverProbe(vip *vipState, now time.Time, result probe
 		vip.nextProbe = now.Add(probeRetry)
 		m.Log.Warn("cannot probe for another owner of the VIP: it is not taken", "vip", vip.Name, "err", result.err)
 	case m.mayStillTake(vip, now):
-		// assessVacancy supplies the reason, such as a crash of the owner
+		// assessVacancy supplies the reason for the log and the status, such as a crash of the owner.
 		m.takeOwnership(vip, now, m.assessVacancy(vip, now).stateChange)
 	}
 }
@@ -136,8 +137,8 @@ func (m *machine) isOwnMAC(hardware net.HardwareAddr) bool {
 // so the conditions are checked again. The function also ends the probing, by clearing vip.takeoverProbe.
 func (m *machine) mayStillTake(vip *vipState, now time.Time) bool {
 	liveOwner, _ := m.strongestLiveOwner(vip)
-	_, isCandidate := m.claimDelay(vip, now)
-	// If two hosts have probed at once, the better-ranked host proceeds.
+	_, isCandidate := m.claimDelay(vip, now) // false if this host is not ready in the election
+	// Give way to a member that has restarted with the VIP in its kernel. If two hosts have probed at once, the better-ranked one proceeds.
 	mustGiveWay := m.isMemberAdopting(vip, now) || m.isBetterMemberProbing(vip, now)
 	vip.takeoverProbe = runningProbe{}
 	return liveOwner == nil && isCandidate && !mustGiveWay && m.isFitToTake(vip, now)
@@ -198,7 +199,7 @@ func (m *machine) defendVIP(vip *vipState, now time.Time, sender net.HardwareAdd
 	}
 	vip.conflicts++
 	vip.rivalMAC = bytes.Clone(sender)
-	// Do not warn about a member whose process has just crashed. Its kernel responds until the address expires, at contestedUntil.
+	// Do not warn about a member whose process has just crashed. Its kernel keeps the address until that expires, which is by contestedUntil.
 	fromCrashedOwner := peer != nil && peer.crashed && now.Before(vip.contestedUntil)
 	if !fromCrashedOwner {
 		m.logConflict(vip, now, peer)
@@ -213,6 +214,7 @@ func (m *machine) defendVIP(vip *vipState, now time.Time, sender net.HardwareAdd
 	}
 	// The sender is a silent member, or it is an unknown machine and this host cannot serve. A probe decides whether this host gives way.
 	vip.markContested(now, conflictAnnounceFor) // repeat the announcements until one host gives way, in case frames are lost
+	// Schedule that probe, unless one is scheduled or running already.
 	if vip.rivalProbeAt.IsZero() && !vip.rivalProbe.awaitsResult() {
 		vip.rivalProbeAt = later(now, vip.lastAnnounced.Add(rivalProbeDelay))
 	}
@@ -281,6 +283,7 @@ func (m *machine) winsConflict(vip *vipState, peer *member) bool {
 	if peerEntry == nil { // The member is not configured for this VIP.
 		return true
 	}
+	// ranksBefore reports whether the member ranks better than this host.
 	return m.healthFor(vip).Ready && !ranksBefore(vip, peer, peerEntry, m.Host, vip.priority())
 }
 

@@ -62,8 +62,7 @@ func (m *machine) decideActive(vip *vipState, now time.Time) {
 		vip.rivalProbe = m.startProbe(vip)
 	}
 	if !m.healthFor(vip).Ready {
-		// The proxy cannot serve, so evacuate: hand the VIP over urgently. These two timers belong to the ordinary, delayed handover to
-		// a healthier host, which is no longer needed.
+		// The proxy cannot serve, so hand the VIP over urgently. Stop the timers of the ordinary, delayed handover to a healthier host.
 		vip.shortDelayStart = time.Time{}
 		vip.longDelayStart = time.Time{}
 		m.evacuate(vip, now)
@@ -95,15 +94,17 @@ func (m *machine) reasonToYield(vip *vipState, rival *member, rivalEntry *entry,
 	}
 	// From here on, the rival is the one that should give up. While this host waits for that, it repeats its announcements (markContested), so
 	// that the neighbours keep sending the traffic here.
+	//
+	// This host never gives way to a rival that cannot serve. That rival gives up once it sees this host respond for the VIP.
 	if m.healthFor(vip).Ready && !rival.readyFor(rivalEntry) {
 		vip.markContested(now, contestedAnnounceInterval)
-		return "" // the rival cannot serve, so this host never gives way; the rival gives up once it sees this host respond for the VIP
+		return ""
 	}
 	if vip.conflictSince.IsZero() || vip.conflictHost != rival.host {
 		vip.conflictSince = now
 		vip.conflictHost = rival.host
-		// A neighbour's ARP cache may point to the rival, so send one series of announcements. The argument 0 means that no repetitions follow
-		// the series.
+		// The conflict is new, and a neighbour's ARP cache may point to the rival. So send a quick series of announcements. The 0 means that no
+		// failed owner's kernel still has the address.
 		vip.scheduleAnnouncements(now, 0)
 	}
 	switch conflictAge := now.Sub(vip.conflictSince); {
@@ -242,9 +243,10 @@ func isReadyCandidate(candidates []election.Candidate, host election.Host) bool 
 
 // giveUp ends this host's ownership of a VIP.
 func (m *machine) giveUp(vip *vipState, now time.Time, c stateChange) {
-	// Record the release, so that this host can take the VIP again without a probe. That is safe only if no member can have the VIP. A member
-	// may have it if c names one as the next owner, or if this host may have missed a takeover, because its process did not run (Stalled) or
-	// its link was down.
+	// Record the release, so that this host can take the VIP again without a probe. That is safe only if no member can have the VIP, so skip
+	// it in two cases:
+	//   - c.member names a member as the next owner.
+	//   - This host may have missed a takeover, because its process did not run (Stalled) or its link was down.
 	if c.member == "" && c.reason != Stalled && c.reason != LinkDown {
 		vip.lastRelease = releaseNotice{term: vip.term, at: now, host: m.Host}
 	}
@@ -279,7 +281,8 @@ func (m *machine) decideWithLiveOwner(vip *vipState, owner *member, ownerEntry *
 		return
 	}
 	switch {
-	// declinesOffer is true only for a mistaken offer from an older release, which has not yet seen this host's lowered priority.
+	// The owner offers the VIP to this host. This host declines only if the owner runs an older release, and has made the offer before it
+	// learned that this host is unhealthy.
 	case ownerEntry.OfferedTo == hostID(m.Host) && !declinesOffer(vip, owner, ownerEntry):
 		c := stateChange{to: Active, reason: HandedOver, member: owner.host}
 		if !owner.readyFor(ownerEntry) {
@@ -291,8 +294,10 @@ func (m *machine) decideWithLiveOwner(vip *vipState, owner *member, ownerEntry *
 		}
 	case m.isOfferOverdue(vip, owner, now):
 		m.takeOwnership(vip, now, stateChange{to: Active, reason: OwnerUnready, member: owner.host, detail: "it offers it to nobody"})
-	case !vip.Mode.BGP() && !now.Before(m.stallGraceUntil): // a BGP VIP cannot be probed
-		m.probeEarly(vip, owner, now) // If the owner's heartbeats are overdue, probe ahead of time, so that a failover is fast.
+	// If the owner's heartbeats are overdue, probe ahead of time, so that a failover is fast. A BGP VIP cannot be probed. And right after this
+	// process was stalled, heartbeats may only seem overdue, because they are still queued.
+	case !vip.Mode.BGP() && !now.Before(m.stallGraceUntil):
+		m.probeEarly(vip, owner, now)
 	}
 }
 
@@ -312,8 +317,9 @@ func (m *machine) decideWithoutOwner(vip *vipState, now time.Time) {
 	if !isCandidate || now.Before(vip.unownedSince.Add(wait)) {
 		return
 	}
-	free := m.assessVacancy(vip, now)       // says why the VIP has no owner, and whether a probe is needed
-	if !free.needsProbe || vip.Mode.BGP() { // a BGP VIP cannot be probed, and two owners do no harm to it
+	free := m.assessVacancy(vip, now) // says why the VIP has no owner, and whether a probe is needed
+	// A BGP VIP cannot be probed. It need not be either, because it does no harm if two hosts announce it.
+	if !free.needsProbe || vip.Mode.BGP() {
 		if !m.isMemberAdopting(vip, now) { // a member that has just restarted with the VIP in its kernel goes first
 			m.takeOwnership(vip, now, free.stateChange)
 		}
@@ -374,12 +380,13 @@ func (m *machine) assessVacancy(vip *vipState, now time.Time) vacancy {
 	switch {
 	case owner == nil:
 		return vacancy{stateChange: stateChange{to: Active, reason: Vacant}, needsProbe: true}
-	case ownerEntry.Term < highestTerm: // the VIP has changed owner since this member had it, and the unknown later owner may still have it
+	// The VIP has changed owner since this member had it. This host does not know the later owner, whose kernel may still have the VIP.
+	case ownerEntry.Term < highestTerm:
 		return vacancy{stateChange: stateChange{to: Active, reason: Vacant}, needsProbe: true, contestFor: m.Timing.LongLifetime}
 	}
-	// The old owner's kernel responds until the lifetime of its addresses ends. That lifetime is normally short. But an owner that is cut off
-	// from the group switches to the long lifetime, and cannot tell the other hosts. So assume the short lifetime only if the owner is known
-	// to have crashed, and its last heartbeat has reported the short one.
+	// The old owner's kernel responds until its addresses expire. They normally have the short lifetime (2 s). But an owner that is cut off
+	// from the group switches to the long lifetime (60 s), and cannot tell the other hosts. So assume the short lifetime only if the owner is
+	// known to have crashed, and its last heartbeat has reported that lifetime.
 	lifetime := m.Timing.LongLifetime
 	if owner.crashed && !owner.lastMessage.LongLifetime {
 		lifetime = m.Timing.Lifetime

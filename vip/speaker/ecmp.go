@@ -18,15 +18,15 @@ const (
 )
 
 // serviceTier ranks hosts by their willingness to serve. A host announces a VIP unless a host in a higher tier announces it. For example, a
-// drained host withdraws the VIP if a host in service announces it, but keeps announcing it if all other hosts are drained too. The tier
-// does not depend on who announces the VIP, so two hosts never keep yielding to each other.
+// drained host withdraws the VIP if a host in service announces it, but keeps announcing it if all other hosts are drained too. Withdrawing
+// does not change a host's tier, so two hosts cannot keep giving way to each other in turn.
 type serviceTier int
 
 const (
-	tierNotReady serviceTier = iota // below every host whose proxy is ready
+	tierNotReady serviceTier = iota // no host has this tier; it serves as a lower bound that every ready host exceeds
 	tierStopping
 	tierDrained
-	tierInService // among these hosts, their health decides; see yieldsToHealthier
+	tierInService // among these hosts, the less healthy ones withdraw
 )
 
 // tierOf returns a host's tier according to its published state.
@@ -62,11 +62,11 @@ func (m *machine) isAnnouncedAbove(vip *vipState, tier serviceTier) bool {
 // other withdrawal is immediate.
 func (m *machine) decideECMP(vip *vipState, now time.Time) {
 	if vip.state == Active {
-		// Update the timers that measure how long another announcing host has been healthier than this one. checkWithdrawal asks for a withdrawal
-		// once that has lasted long enough.
+		// Compare this host with the other hosts that announce the VIP. If the best of them is healthier, the timers start, and checkWithdrawal
+		// asks for a withdrawal once they have run for long enough.
 		m.updateHandoverTimers(vip, m.buildECMPView(vip).bestVerdict, now)
 	}
-	withdrawal, shouldAnnounce := m.checkWithdrawal(vip, now)
+	withdrawal, shouldAnnounce := m.checkWithdrawal(vip, now) // withdrawal has the reason if shouldAnnounce is false.
 	wantsToWithdraw := vip.state == Active && !shouldAnnounce
 	wantsToJoin := vip.state == Backup && shouldAnnounce && m.stoppingSince.IsZero()
 	leavesToBetterHosts := wantsToWithdraw && withdrawal.reason == HandedOver
@@ -136,7 +136,7 @@ func (m *machine) join(vip *vipState, now time.Time) {
 	}
 	vip.bgp.joiningSince = time.Time{}
 	vip.bgp.withdrawnForHealth = false
-	vip.takenAlone = m.isAlone() // whether this host has joined before it has heard from any other host
+	vip.takenAlone = m.isAlone() // If this host has heard from no other host yet, it may later withdraw without the usual delay.
 	vip.takeovers++
 	m.changeState(vip, now, stateChange{to: Active, reason: Joined})
 }

@@ -13,9 +13,9 @@ import (
 // Each host has a health grade. From best to worst, the grades are current, impaired, stale and down, and their levels are 0 to 3. A
 // host hands its virtual IPs (VIPs) to a healthier host of the group (a member).
 //
-// The machine is the state machine that decides which VIPs this host owns. Members exchange messages, each of which has the sender's
-// level and one entry per VIP, with the sender's election priority for that VIP. Older releases of headgate know only priorities. For
-// mixed groups, levelOf and lowersPriority translate between "down" and the lowest priority.
+// Members exchange messages, each of which has the sender's level and one entry per VIP, with the sender's election priority for that VIP.
+// Older releases of headgate know no levels, and use the lowest priority to say that a host is down. For groups with such hosts, levelOf
+// reads that priority as a level, and lowersPriority decides when this host sends it.
 
 // These delays keep VIPs from flapping.
 const (
@@ -82,7 +82,7 @@ func (m *machine) setGrade(now time.Time, assessment grade.Assessment) {
 		m.logGradeChange(assessment)
 	}
 	r := &m.recovery
-	// If the fault has lasted as long as the handover delay of the previous grade, VIPs may have moved because of it.
+	// Note whether the fault has lasted long enough to move VIPs. That takes the handover delay of the grade that the host has had until now.
 	if !r.faultSince.IsZero() && now.Sub(r.faultSince) >= handoverDelayFor(old.Grade.Level()) {
 		r.causedHandover = true
 	}
@@ -195,9 +195,10 @@ func (m *machine) level(vip *vipState) int {
 // levelOf returns a member's health level for the VIP that the entry e describes.
 func (m *machine) levelOf(peer *member, e *entry) int {
 	sendsGrade := peer.lastMessage.HasGrade // false for an older release
-	// The lowest priority means "down for this VIP" in two cases. An older release has no other way to say that it is down. A newer release
-	// sends a grade, but only one for the whole host, so it marks a single impeded VIP with the lowest priority, and sets the flag Impeded. In
-	// any other message, the lowest priority says nothing about health.
+	// The lowest priority means "down for this VIP" in two cases. In any other message, it says nothing about health.
+	//   - The member runs an older release, which has no other way to say that it is down.
+	//   - The message has the flag Impeded. Its grade covers the whole host, so the member uses the priority to mark the VIPs that it
+	//     cannot fully serve.
 	signalsByPriority := !sendsGrade || peer.lastMessage.Impeded
 	if signalsByPriority && e.Priority == election.MinPriority {
 		return grade.Down.Level()
@@ -230,15 +231,16 @@ func (m *machine) lowersPriority(vip *vipState, now time.Time) bool {
 		if e == nil { // The member is not configured for the VIP.
 			continue
 		}
-		// This host's configuration does not match the group's, but the member's release is too old to compare configurations.
+		// If this host's configuration does not match the group's, it must not get the VIP. A member that sends no LoadedConfig is too old to
+		// find that out by itself.
 		if !peer.lastMessage.LoadedConfig.Known() && m.mismatchesGroup() {
 			return true // an older release would hand the VIP to this host again and again
 		}
 		if peer.lastMessage.HasGrade { // The member's release understands grades, and needs no other signal.
 			continue
 		}
-		// The member runs an older release. A host that is down always lowers its priority. A host that is merely unwilling does not if the
-		// member is down, because it then still serves better than the member.
+		// The member runs an older release. If this host is down, it always lowers its priority. If it is merely unwilling, it does so only while
+		// the member is not down, because it still serves better than a member that is down.
 		memberIsDown := e.Priority == election.MinPriority
 		leavesToMember := unwillingBackup && !memberIsDown
 		if isDown || leavesToMember {

@@ -8,9 +8,10 @@ import (
 	"time"
 )
 
-// The Speaker decides which virtual IPs this host owns, and announces them. Its state machine (type machine) runs in one goroutine, and has
-// a vipState for each VIP. That state is Active if this host owns the VIP, and Backup if it does not. A "configured" VIP comes from
-// headgate.yaml. This file handles the other kind, the address groups. Here, "group" always means a group of addresses, and not of hosts.
+// There are two kinds of virtual IPs. A "configured" VIP comes from headgate.yaml. This file handles the other kind, the address groups,
+// which hold the addresses of Services. Here, "group" always means a group of addresses, and not of hosts.
+//
+// The state machine has a vipState for each VIP of either kind. That state is Active if this host owns the VIP, and Backup if it does not.
 
 // addressGroup is the state of a virtual IP (VIP) whose list of addresses changes at run time. All its addresses move between hosts
 // together. Tenants choose these addresses, so a new address is admitted only after an ARP or NDP probe shows that no unknown machine
@@ -41,8 +42,8 @@ func (s *Speaker) SetGroups(ctx context.Context, groups []VIP) error {
 	})
 }
 
-// mergeIntoVIPs appends the addresses of each group to the configured VIP of the same name, if there is one. It returns all configured
-// VIPs, and the groups that have no such VIP.
+// mergeIntoVIPs appends the addresses of each group to the configured VIP of the same name, if there is one, so that they move together
+// with it. It returns all configured VIPs, and the groups that have no such VIP.
 func mergeIntoVIPs(vips, groups []VIP) (extended, others []VIP) {
 	extended = slices.Clone(vips)
 	for _, g := range groups {
@@ -66,11 +67,10 @@ func (m *machine) setGroups(now time.Time, groups []VIP, needsProbe func(Address
 	slices.SortFunc(m.vipStates, func(a, b *vipState) int { return cmp.Compare(a.Name, b.Name) })
 }
 
-// updateConfiguredVIPs updates the addresses of the configured VIPs, which change if a group has the same name. These VIPs always have a
-// state already, so findOrAddVIP only finds it.
+// updateConfiguredVIPs stores the addresses of the configured VIPs, including those that mergeIntoVIPs has appended.
 func (m *machine) updateConfiguredVIPs(now time.Time, vips []VIP) {
 	for _, spec := range vips {
-		vip := m.findOrAddVIP(spec, now)
+		vip := m.findOrAddVIP(spec, now) // always finds it, because configured VIPs exist from the start
 		if !slices.Equal(vip.Addresses, spec.Addresses) {
 			vip.Addresses = spec.Addresses
 			vip.addressStrings = newVIPState(spec).addressStrings // the addresses formatted for Status
@@ -106,7 +106,7 @@ func (m *machine) addOrUpdateGroup(now time.Time, spec VIP, needsProbe func(Addr
 		return
 	}
 	vip.group = &addressGroup{wanted: spec.Addresses, pending: map[Address]net.HardwareAddr{}}
-	isNotAdmitted := missingFrom(vip.Addresses)
+	isNotAdmitted := missingFrom(vip.Addresses) // a function that reports whether an address is not in that list
 	for _, a := range spec.Addresses {
 		if !spec.Mode.BGP() && isNotAdmitted(a) && needsProbe(a) { // addresses that are announced by BGP are never probed
 			vip.group.pending[a] = old.pending[a] // If the address was pending before, remember who has responded for it.
@@ -124,10 +124,9 @@ func (m *machine) findOrAddVIP(spec VIP, now time.Time) *vipState {
 	vip := newVIPState(spec)
 	vip.group = &addressGroup{}
 	vip.since = now
-	// The configuration may have mentioned this name before the group existed. It may mark the VIP as "impeded", which means that this host
-	// cannot fully serve it. It may also say until when the connections that a previous process has left may finish.
-	vip.impeded = slices.Contains(m.ImpededVIPs, spec.Name)
-	vip.drainUntil = m.DrainDeadlines[spec.Name]
+	// The machine's Config may already have facts about a group of this name.
+	vip.impeded = slices.Contains(m.ImpededVIPs, spec.Name) // this host cannot fully serve the group
+	vip.drainUntil = m.DrainDeadlines[spec.Name]            // until then, the connections that a previous process has left may finish
 	// The term rises with each change of owner. To take the VIP, this host must exceed the highest term that the other hosts report.
 	for _, peer := range m.members {
 		if e := peer.lastMessage.find(vip.id); e != nil {
@@ -174,7 +173,7 @@ func (m *machine) probeNewAddresses(vip *vipState, now time.Time) {
 	if g.probe.awaitsResult() || now.Before(g.probeAt) {
 		return
 	}
-	m.lastProbeID++ // the token matches the result, which arrives later, to this probe
+	m.lastProbeID++ // The probe's result arrives later, and is recognized by this number, its token.
 	g.probe.token = m.lastProbeID
 	var pending []Address
 	for _, a := range g.wanted {

@@ -7,10 +7,6 @@ import (
 
 // handleMemberEvent processes an event from the failure detector about a member, which is another host that shares the virtual IPs
 // (VIPs). The event carries either the member's published state, or the news that the member has failed or left.
-//
-// A member's state (lastMessage) has one entry per VIP, whose Claim says how the member relates to the VIP: it owns the VIP
-// (claimActive), does not own it (claimNone), or has found it in its kernel after a restart (claimAdopting). In contrast, vip.state is
-// this host's own relation to the VIP, and is Active while this host owns it.
 func (m *machine) handleMemberEvent(now time.Time, event MemberEvent) {
 	if event.Host == m.Host {
 		return
@@ -47,11 +43,12 @@ func (m *machine) handleMemberEvent(now time.Time, event MemberEvent) {
 func (m *machine) reannounceAfterLoss(now time.Time, peer *member) {
 	for _, vip := range m.vipStates {
 		e := peer.lastMessage.find(vip.id)
-		if vip.state != Active || !peer.alive { // This host must own the VIP, and the member must have been alive until now.
+		// Only the owner of a VIP (the state Active) announces it. A member that was already dead has been dealt with.
+		if vip.state != Active || !peer.alive {
 			continue
 		}
-		isSuccessor := vip.offer.to == peer.host // This host has offered to hand the VIP over to the member.
-		stillClaimsOwnership := e != nil && e.Claim == claimActive
+		isSuccessor := vip.offer.to == peer.host                   // This host has offered to hand the VIP over to the member.
+		stillClaimsOwnership := e != nil && e.Claim == claimActive // e is the member's last published entry for this VIP.
 		if isSuccessor || stillClaimsOwnership {
 			vip.scheduleAnnouncements(now, m.Timing.Lifetime)
 		}
@@ -85,11 +82,11 @@ func (m *machine) handleMemberState(now time.Time, peer *member, encoded []byte)
 		}
 		revived := !peer.alive
 		peer.markAlive(now)
-		// If the member was declared dead by mistake, process its unchanged state again, because markDead has cleared the timers derived from it.
+		// The member was declared dead by mistake, and its state is unchanged. Restore what is derived from that state.
 		if revived && peer.lastMessage != nil {
-			// The state is passed as its own predecessor, so no claim counts as changed. The call only updates the highest term.
+			// Passing the state as its own predecessor makes no claim count as changed, so the call only updates the highest term.
 			m.handleClaimChanges(now, peer, peer.lastMessage)
-			// Restart the timers that measure for how long the member has been able to own each VIP.
+			// markDead has cleared canOwnSince, which tells since when the member could own each VIP. Start those times again from now.
 			for _, e := range peer.lastMessage.Entries {
 				trackSince(peer.canOwnSince, e.ID, now, func() bool { return peer.canOwn(&e) })
 			}
@@ -107,7 +104,8 @@ func (m *machine) handleMemberState(now time.Time, peer *member, encoded []byte)
 		peer.decodeError = err.Error()
 		return
 	}
-	// A host can own an independent VIP without a working proxy. Messages lack that flag, so copy it from the local configuration.
+	// Some VIPs are "independent": a host can own them without a working proxy. Messages do not say which, so mark them in the member's state
+	// according to this host's configuration.
 	m.markIndependent(state)
 	old, isNewer := peer.updateState(now, state, bytes.Clone(encoded))
 	if !isNewer {
@@ -129,6 +127,7 @@ func (m *machine) handleClaimChanges(now time.Time, peer *member, old *message) 
 		if after == nil {
 			continue
 		}
+		// A member's Claim is claimActive while it owns the VIP, claimAdopting while it adopts it, and claimNone if it does not have it.
 		gaveUp := before != nil && before.Claim == claimActive && after.Claim != claimActive
 		// If the latest owner has given the VIP up, record that, so that the VIP can be taken without first probing it with ARP. An owner that is
 		// adopting the VIP has only restarted, and still has the address.
@@ -146,7 +145,7 @@ func (m *machine) handleClaimChanges(now time.Time, peer *member, old *message) 
 			vip.scheduleAnnouncements(now, m.Timing.Lifetime)
 		case gaveUp || abandonedAdoption:
 			// The member has removed the address, but neighbours may still send traffic to it. One series of announcements corrects that.
-			const noRemainingLifetime = 0
+			const noRemainingLifetime = 0 // The member's kernel no longer responds, so the series need not be repeated.
 			vip.scheduleAnnouncements(now, noRemainingLifetime)
 		}
 	}

@@ -26,7 +26,7 @@ const (
 	// MaxHosts is the size of the largest supported group.
 	MaxHosts = 16
 	// maxSuccessors is how many different successors one message can name. A successor is a host to which the sender offers one of its VIPs.
-	// The entry for a VIP has four bits to refer to its successor.
+	// An entry refers to its successor by a number of four bits, in which 0 means none, so 15 is the limit.
 	maxSuccessors = MaxHosts - 1
 	// maxMACAddresses is how many of its MAC addresses a host reports. Other hosts use them to recognize its ARP and NDP packets.
 	maxMACAddresses = 8
@@ -43,7 +43,7 @@ type claimState uint8
 const (
 	claimNone     claimState = iota // the host does not own the VIP
 	claimAdopting                   // the host has restarted, and its kernel still has the address
-	claimProbing                    // the host checks that the VIP is unused before taking it, or is about to announce it for ECMP
+	claimProbing                    // the host is checking that the VIP is unused, or is about to join the hosts that announce it (ECMP)
 	claimActive                     // the host owns the VIP
 )
 
@@ -54,8 +54,8 @@ type entry struct {
 	CanServe bool   // the link is up, the kernel accepts the address, and the administrator has not released the VIP
 	Priority uint8  // 1–254
 	Term     uint32 // rises with each change of owner; a host that is not the owner sends the highest term that it has seen
-	// OfferedTo is the hostID of the successor that the owner asks to take over, or 0.
-	// It has a second meaning after a handover: the former owner puts its own hostID here while it still serves its old connections.
+	// OfferedTo is the hostID of the successor that the owner asks to take over, or 0. A former owner uses the field for another purpose: it
+	// puts its own hostID here for as long as it still serves its old connections.
 	OfferedTo uint32
 	Manual    bool // the administrator ordered the move, so a better candidate does not preempt the successor
 
@@ -178,9 +178,8 @@ func summaryOf(records []moveRequest) served.Summary {
 	return s
 }
 
-// addRecord stores a decoded record in m. A real move request is appended to m.Requests. Any extension record is stored as the grade. That
-// is wrong for the six records of LoadedConfig, but does no harm: the real grade record comes last, and overwrites their values. decode
-// reads LoadedConfig separately.
+// addRecord stores a decoded record in m. It appends a real move request to m.Requests, and reads every extension record as the grade. The
+// records of LoadedConfig thus set wrong values for a moment, but the real grade record comes last, and overwrites them.
 func (m *message) addRecord(r moveRequest) {
 	if r.VIP != reservedVIPID {
 		m.Requests = append(m.Requests, r)

@@ -47,12 +47,12 @@ func (m *machine) memberHost(peer *member, peerEntry *entry) served.Host {
 func (m *machine) compareMember(vip *vipState, peer *member, peerEntry *entry) served.Verdict {
 	own, other := m.ownHost(vip), m.memberHost(peer, peerEntry)
 	verdict := served.Compare(&own, &other)
-	// A member that does not probe the cluster's nodes cannot notice that it fails to reach them, so it may only seem better than this host.
-	// That matters once some member reports unreachable nodes. Suppose that this host A is slightly impaired, B sends no probes, and C cannot
-	// reach the nodes. B may have the same fault as C. The VIP could also circle forever: A would give it to B, B to C, and C back to A. So
-	// the verdict about B is lowered to Preferred, which causes no move.
+	// A member that does not probe the cluster's nodes would not notice if it could not reach them, so it may only seem better than this host.
+	// Suppose that this host A is slightly impaired, B sends no probes, and C reports that it cannot reach the nodes. B may have the same
+	// fault as C. The VIP could also circle forever, from A to B to C and back to A. So once any member reports unreachable nodes, lower the
+	// verdict about B to Preferred, which causes no move.
 	//
-	// The verdict is not lowered if this host's configuration does not match its group, because almost any other host then serves better.
+	// Do not lower it if this host's configuration does not match its group, because almost any other host then serves better.
 	mayOnlySeemBetter := verdict > served.Preferred && other.IsNotProbingNodes() && !own.IsNotProbingNodes()
 	if mayOnlySeemBetter && !m.mismatchesGroup() && m.onlyOthersLostNodes() {
 		return served.Preferred
@@ -85,8 +85,8 @@ func (m *machine) mismatchesGroup() bool {
 	return m.loadedConfig.Is(served.Unfit)
 }
 
-// hasUncheckedConfig reports whether a host has just started, and has yet to compare its configuration with that of a partner. It is false
-// if the partner has published no configuration to compare with. Both arguments are summaries of loaded configurations.
+// hasUncheckedConfig reports whether host has just started, and has yet to compare its configuration with that of another host, partner. It
+// returns false if partner has published no configuration, because there is then nothing to wait for.
 func hasUncheckedConfig(host, partner served.Summary) bool {
 	return host.Is(served.Unchecked) && partner.Known()
 }
@@ -123,17 +123,18 @@ func (m *machine) isHandoverDue(vip *vipState, now time.Time) bool {
 	if vip.shortDelayStart.IsZero() { // The timer for the short delay is not running.
 		return false
 	}
-	// The takeover was premature if this host is still starting, and took the VIP only because it had not heard from any member yet. No delay
-	// applies then either.
+	// The short delay is skipped in a second case: this host is still starting, and took the VIP only because it had not heard from any member
+	// yet.
 	premature := vip.takenAlone && m.isBooting()
-	return vip.impeded || premature || now.Sub(vip.shortDelayStart) >= handoverDelayFor(m.level(vip)) // the short delay
+	// handoverDelayFor returns the short delay: 5 s, or 2 s if this host is down.
+	return vip.impeded || premature || now.Sub(vip.shortDelayStart) >= handoverDelayFor(m.level(vip))
 }
 
 // preferredOwner names the host that should own a VIP that this host owns now.
 func (m *machine) preferredOwner(vip *vipState, policy election.Policy, candidates []election.Candidate, now time.Time) election.Host {
-	// A VIP is pinned after the administrator has moved it here. pinnedLevel is the best (lowest) health level that this host has had since
-	// then, and the pin holds while the host stays at that level. For example, a VIP that was moved to an impaired host stays there. But if
-	// that host recovers and then becomes impaired again, the VIP may move.
+	// A VIP is pinned after the administrator has moved it here. The pin holds unless this host's health gets worse, so a VIP that was moved
+	// to an impaired host stays there. "Worse" is measured against the best (lowest) level since the move. So if that host recovers and then
+	// becomes impaired again, the VIP may move.
 	vip.pinnedLevel = min(vip.pinnedLevel, m.level(vip))
 	pinHolds := vip.pinned && m.level(vip) == vip.pinnedLevel
 	currentOwner := m.Host
@@ -218,7 +219,7 @@ func (m *machine) bothWithoutDaemon(peer *member) bool {
 type ecmpView struct {
 	hosts                int // the hosts that could announce the VIP, including this host
 	rankedAhead          int // the members that are healthier, or equally healthy with a name that sorts first
-	announcingAndNoWorse int // the announcing members that serve at least as well as this host, unless both lack a daemon
+	announcingAndNoWorse int // the members that announce the VIP and serve at least as well as this host
 	announcing           int // the members that announce the VIP
 	// bestVerdict is the highest verdict about a host that announces the VIP.
 	bestVerdict served.Verdict
@@ -243,11 +244,13 @@ func (m *machine) buildECMPView(vip *vipState) ecmpView {
 			continue
 		}
 		view.announcing++
+		// A host without a daemon always counts as starting, and would stay out in favour of these members. That makes no sense if the member has
+		// no daemon either, so do not count it then.
 		if verdict >= served.Equal && !m.bothWithoutDaemon(peer) {
 			view.announcingAndNoWorse++
 		}
-		// Note whether this host may serve worse than the member. A partial fault such as a full disk (LessImpaired) does not count here, because
-		// it is handled after the loop.
+		// Note whether this host may serve worse than the member: the member is better, the two cannot be compared, or this host has not compared
+		// its configuration yet. LessImpaired is left out, because the rule after the loop deals with it.
 		betterForOtherReason := verdict > served.Equal && verdict != served.LessImpaired
 		notComparedYet := hasUncheckedConfig(m.loadedConfig, peer.lastMessage.LoadedConfig)
 		if verdict == served.Unrelated || betterForOtherReason || notComparedYet {
@@ -258,9 +261,9 @@ func (m *machine) buildECMPView(vip *vipState) ecmpView {
 			view.bestVerdict = max(view.bestVerdict, verdict)
 		}
 	}
-	// A host with a partial fault may withdraw, but only if at least half of the hosts go on announcing the VIP. Otherwise its verdict is
-	// reset to Equal, so that it stays. Suppose that the disks of three of four hosts are full. All hosts agree on one ranking. Only the last
-	// two in that ranking withdraw, and only while the first two announce the VIP.
+	// A host with a partial fault, such as a full disk, may withdraw only if at least half of the hosts go on announcing the VIP. Suppose that
+	// the disks of three of four hosts are full. All hosts agree on one ranking. Only the last two in that ranking withdraw, and only while
+	// the first two announce the VIP. The second host has a full disk too, but must stay, so its verdict is reset to Equal.
 	canBeSpared := view.rankedAhead >= view.half() && view.announcingAndNoWorse >= view.half()
 	if view.bestVerdict == served.LessImpaired && !canBeSpared {
 		view.bestVerdict = served.Equal
@@ -287,8 +290,8 @@ func (m *machine) yieldsToHealthier(vip *vipState, now time.Time) bool {
 	if view.announcing > 0 && m.mismatchesGroup() {
 		return true
 	}
-	// This host may have an older configuration than the others if it is recovering, starting or still faulty, even if their health level is
-	// no better. So it stays out, as long as at least half of the hosts announce the VIP and serve at least as well.
+	// The comparison shows no better host. But if this host is recovering, starting or still faulty, its configuration may be outdated. So it
+	// stays out as long as it is not needed, which is while at least half of the hosts announce the VIP and serve at least as well.
 	stillFaulty := vip.bgp.withdrawnForHealth && m.level(vip) > 0
 	mayBeOutdated := m.isReluctantToTakeVIPs(now) || m.isBooting() || stillFaulty
 	return mayBeOutdated && view.announcingAndNoWorse >= view.half()

@@ -8,9 +8,9 @@ import (
 	"headgate/vip/election"
 )
 
-// When a virtual IP (VIP) is handed over, the old owner keeps its open connections until they end (it drains them), but their packets
-// now arrive at the new owner. So all hosts that may hold connections of the VIP form a ring, and each host forwards packets of unknown
-// connections to the next host. For example, after a VIP has moved from A to B to C, C forwards to A, and A forwards to B. This file
+// When a virtual IP (VIP) is handed over, the old owner keeps its open connections until they end (it drains them), but their packets now
+// arrive at the new owner. So all hosts that may hold connections of the VIP form a ring, sorted by name. Each host forwards the packets of
+// unknown connections to the next host. For example, with the hosts A, B and C, the owner C forwards to A, and A forwards to B. This file
 // works out which hosts are in the ring.
 
 // Holder is another host that may hold connections of a VIP.
@@ -56,13 +56,12 @@ func (m *machine) ringHolders(vip *vipState, now time.Time) []Holder {
 		if peer.lacksRingSupport && mayHaveConnections {
 			return nil
 		}
-		// Each host publishes a message with one entry per VIP. The entry's Claim is that host's state for the VIP, such as claimActive
-		// for the owner. During a handover, OfferedTo is the ID of the intended successor, and otherwise it is 0.
+		// Each host publishes a message with one entry per VIP. peerEntry is nil if the host does not have this VIP.
 		peerEntry := peer.lastMessage.find(vip.id)
 		_, draining := peer.drainingSince[vip.id]
 		draining = draining || peer.endedDuringHandover(peerEntry, vip.highestTerm())
-		// The host owns the VIP, or still has it in its kernel after a restart (claimAdopting). That counts only if the host takes part in the
-		// ring (RingEnabled).
+		// The entry's Claim says whether the host owns the VIP (claimActive), or still has it in its kernel after a restart (claimAdopting). Both
+		// count only if the host takes part in the ring.
 		owns := false
 		if peerEntry != nil && peer.lastMessage.RingEnabled {
 			owns = peerEntry.Claim == claimActive || peerEntry.Claim == claimAdopting
@@ -85,18 +84,19 @@ func (m *machine) ringHolders(vip *vipState, now time.Time) []Holder {
 	return holders
 }
 
-// endedDuringHandover reports whether the host's process ended after offering the VIP, and another host has taken the VIP since. The term
-// counts the changes of owner, so a term above the host's own shows that the VIP was taken. The host is then draining, even if its message
-// about that was lost.
+// endedDuringHandover reports whether the host's process ended in the middle of handing the VIP over, and the handover has succeeded. The
+// host is then draining, even if its message about that was lost.
 func (m *member) endedDuringHandover(peerEntry *entry, highestTerm uint32) bool {
 	if !m.crashed || peerEntry == nil || !m.lastMessage.RingEnabled {
 		return false
 	}
-	wasOffering := peerEntry.Claim == claimActive && peerEntry.OfferedTo != 0
+	wasOffering := peerEntry.Claim == claimActive && peerEntry.OfferedTo != 0 // OfferedTo is the ID of the intended successor.
+	// The term rises with each change of owner, so a term above the host's own shows that another host has taken the VIP.
 	return wasOffering && highestTerm > peerEntry.Term
 }
 
-// isDraining reports whether the host drains connections of the entry's VIP. It signals that by offering the VIP to itself.
+// isDraining reports whether the host drains connections of the entry's VIP. Messages have no field for that, so a draining host signals it
+// by naming itself as the successor.
 func (m *member) isDraining(peerEntry *entry) bool {
 	return m.lastMessage.RingEnabled && peerEntry.Claim != claimActive && peerEntry.OfferedTo == m.id
 }

@@ -37,16 +37,15 @@ type vipState struct {
 	priorityLowered bool // this host publishes the lowest priority, so that it is not offered the VIP
 	takenAlone      bool // this host took the VIP before it had heard from any other host
 
-	// The owner hands the VIP to a healthier host after a delay. The short delay applies if that host serves better now. The long delay also
-	// applies if that host's only advantage is that it can still read configuration updates. These fields hold when each delay began. They are
-	// zero while there is no such host.
-	shortDelayStart time.Time
-	longDelayStart  time.Time
+	// The owner hands the VIP to a healthier host after a delay. These fields hold when each of two delays began, or zero if it is not
+	// running.
+	shortDelayStart time.Time // a few seconds; runs while another host serves better
+	longDelayStart  time.Time // two minutes; also runs if that host's only advantage is that it can still read configuration updates
 
 	// These fields hold the administrator's orders.
 	releasedByAdmin bool          // this host was told to give the VIP up
 	pinned          bool          // the VIP was moved to this host
-	pinnedLevel     int           // a pinned VIP stays here unless this host's health becomes worse than this level
+	pinnedLevel     int           // the best health level of this host since the move; the pin holds only while the host is that healthy
 	moveTarget      election.Host // the host to which this owner was told to move the VIP
 	moveRequestedAt time.Time
 
@@ -61,10 +60,10 @@ type vipState struct {
 	kernelRefusals     int       // consecutive refusals, which lengthen that backoff
 
 	// These fields are used in the state Backup.
-	lastRelease   releaseNotice // the latest report that an owner has given the VIP up
-	unownedSince  time.Time     // zero while somebody owns the VIP
-	takeoverProbe runningProbe  // checks that the VIP is free before this host takes it
-	earlyProbe    earlyProbe
+	lastRelease   releaseNotice    // the latest report that an owner has given the VIP up
+	unownedSince  time.Time        // zero while somebody owns the VIP
+	takeoverProbe runningProbe     // checks that the VIP is free before this host takes it
+	earlyProbe    earlyProbe       // makes the same check in advance, when the owner first misses heartbeats
 	nextProbe     time.Time        // the earliest time for the next takeoverProbe
 	probeBackoff  time.Duration    // the backoff between probes while another machine responds
 	occupantMAC   net.HardwareAddr // the MAC address of that machine
@@ -127,8 +126,8 @@ type earlyProbe struct {
 	foundFree bool   // no other machine has responded
 }
 
-// earlyProbeValidity is how long the result of an early probe may be used. It is longer than the time from the first missed heartbeats
-// to their timeout, and shorter than the owner needs to come back.
+// earlyProbeValidity is how long the result of an early probe may be used. It must be long enough to last from the first missed heartbeats
+// until they time out. It must be too short for the owner to come back in the meantime.
 const earlyProbeValidity = 500 * time.Millisecond
 
 // runningProbe identifies a probe in progress. The token 0 means that there is none.
@@ -159,9 +158,9 @@ const (
 	conflictAnnounceFor = 5 * time.Second
 	// rivalProbeDelay is the minimum time from an announcement to the probe that a conflict triggers.
 	rivalProbeDelay = 500 * time.Millisecond
-	// conflictTimeout applies if two hosts own the VIP. The host with the lower term should give way as soon as it hears from the other. If
-	// the rival has the lower term and still owns the VIP after this time, it probably gets no heartbeats from this host. This host then gives
-	// way instead, if the rival ranks better.
+	// conflictTimeout applies if two hosts own the VIP, and the other one (the rival) has the lower term. The rival should give way as soon as
+	// it hears from this host. If it has not done so after this time, it probably gets no heartbeats from this host. This host then gives way
+	// instead, provided that the rival ranks better in the election.
 	conflictTimeout = time.Second
 	// maxConflictDuration is how long such a conflict may last before this host gives way even though it ranks better.
 	maxConflictDuration = 3 * time.Second

@@ -116,7 +116,8 @@ func (r *reader) ownsByDefault(c, lastGood *claim.Claim) (bool, []problem.Proble
 		r.classless.add(c.Meta.Key)
 		return true, nil
 	}
-	// r.classless is this host's own record of such Ingresses. lastSnapshot.Classless is the record that all edge hosts share.
+	// The Ingress was served before if it has a last good version, or if it is recorded as served. r.classless is this host's own record, and
+	// lastSnapshot.Classless is the record that all edge hosts share.
 	wasServed := lastGood != nil || r.classless.has(c.Meta.Key) || r.lastSnapshot.Classless.Has(c.Meta.Key)
 	if !wasServed {
 		return false, nil
@@ -141,9 +142,9 @@ func (r *reader) ownsAfterDefaultWasDeleted(c *claim.Claim) (bool, []problem.Pro
 // defaultWasDeleted reports whether headgate's default IngressClass seems to have been deleted: no class is the default, and headgate's
 // class does not exist.
 //
-// It returns false if a listed class is missing too, because the deleted default may have been that class. Suppose that the listed class
-// "internal", which has a private address, was the default. If headgate kept serving its Ingresses, they would move to the shared
-// addresses, which may be public.
+// It returns false if a listed class is missing too, because the deleted default may have been that class. Suppose that the default was the
+// listed class "internal", which has a private address. Without that default, its Ingresses no longer belong to the class. Serving them on
+// the shared addresses instead could make them public.
 func (r *reader) defaultWasDeleted() bool {
 	missing := func(name string) bool {
 		_, exists := r.classes.isOursByName[name]
@@ -163,9 +164,8 @@ func (r *reader) defaultWasDeleted() bool {
 
 // isRecordedAsServed reports whether this or another edge host has served the Ingress because of a default class.
 func (r *reader) isRecordedAsServed(key snapshot.Key) bool {
-	// An older headgate release does not record which Ingresses it serves. If any host runs such a release, the shared record has All set, and
-	// Has returns true for every key. That guess is good enough for ownsByDefault, where our class is still the default. This function is used
-	// when no class is the default, so it accepts only an Ingress that the record really lists.
+	// An older headgate release does not record which Ingresses it serves. The shared record then has All set, and Has returns true for every
+	// key. That is only a guess, which is too risky once no class is the default. So accept only an Ingress that the record really lists.
 	shared := r.lastSnapshot.Classless
 	listedByAnyHost := shared.Has(key) && !shared.All
 	return r.classless.has(key) || listedByAnyHost

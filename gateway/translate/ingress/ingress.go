@@ -48,18 +48,19 @@ type Source struct {
 	LimitInFlightStatus int `json:"LimitInFlightStatus"`
 	// SharesLimitsAcrossHosts makes limit-rps and limit-rpm apply to all edge hosts together, instead of to each host.
 	SharesLimitsAcrossHosts bool `json:"LimitForGroup,omitzero"`
-	// FirewallBlocks makes ModSecurity block requests instead of only logging them. A listed class can have its own ingress-nginx
-	// ConfigMap, and this is set for a class whose ConfigMap has "SecRuleEngine On".
+	// FirewallBlocks makes ModSecurity block requests instead of only logging them. It is set for an entry of Classes that has its own
+	// ingress-nginx ConfigMap with "SecRuleEngine On".
 	FirewallBlocks bool `json:"FirewallBlocks,omitzero"`
 	// IgnoreSnippets turns the translation of snippet annotations off.
 	IgnoreSnippets bool `json:"IgnoreSnippets"`
-	// AllowedResponseHeaders matters only if IgnoreSnippets is set. headgate offers its own annotations (headgate.io/…) in place of
-	// snippets, and those may then set only the response headers in this list.
+	// AllowedResponseHeaders matters only if IgnoreSnippets is set. headgate's own annotations (headgate.io/…), which replace common
+	// snippets, still work then. But they may set only the response headers in this list.
 	AllowedResponseHeaders []string `json:"TypedResponseHeaders"`
 	// IgnoreForeign serves paths even if they have access rules for other products, which headgate does not enforce.
 	IgnoreForeign bool       `json:"IgnoreForeign,omitempty"`
 	ACME          claim.ACME `json:"IngressACME,omitzero"` // the JSON name must differ from that of compose.Options.ACME
-	// Mappings attach EdgePolicies to Ingresses through headgate.yaml, without editing the Ingresses.
+	// Mappings attach EdgePolicies to Ingresses through headgate.yaml, without editing the Ingresses. For example, a mapping can replace a
+	// Traefik Middleware that an Ingress references.
 	Mappings foreign.Mappings `json:"IngressMappings,omitzero"`
 	// GlobalSnippets apply to every Ingress.
 	GlobalSnippets snippet.Global `json:"GlobalSnippets"`
@@ -83,8 +84,8 @@ func (s Source) newReader() *reader {
 		FirewallBlocks: s.FirewallBlocks,
 	}
 	if values, errs := annotationReader.Parse(s.GlobalAuth); len(errs) > 0 {
-		// Validating the configuration should have caught this error. Set empty values instead of nil. They mean that authentication is required
-		// but has no server, so the paths fail closed.
+		// The global auth-url is invalid, which validating the configuration should have caught. nil would mean no authentication. Set empty
+		// values instead, which require authentication but name no server, so that the paths fail closed.
 		options.GlobalAuth = &annotations.Values{}
 	} else if len(s.GlobalAuth) > 0 {
 		options.GlobalAuth = values
@@ -144,7 +145,8 @@ func (r *reader) Read(s *snapshot.Snapshot, onChange func(claim.Key, *claim.Clai
 			onChange(claim.Key{Kind: Kind, Key: key}, r.parseWithDraft(next))
 		}
 	})
-	// Classless is the edge hosts' shared record of the served Ingresses without a class, which also affects ownership.
+	// Classless lists the Ingresses without a class that any edge host serves. This host then serves them too, so a change of the list affects
+	// ownership as well.
 	return classesChanged || !last.Classless.Equal(s.Classless)
 }
 

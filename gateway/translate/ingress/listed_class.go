@@ -33,8 +33,8 @@ type Class struct {
 	Defaults *Source `json:"Defaults,omitempty"`
 }
 
-// listedClass pairs a Class with the reader that applies its defaults. A reader parses Ingresses, using the settings of a Source, into
-// claims: the hosts and paths that each Ingress asks for.
+// listedClass is a Class together with the reader that parses its Ingresses. A class with its own Defaults has its own reader. All other
+// classes share the main reader.
 type listedClass struct {
 	Class
 	reader *reader
@@ -91,7 +91,8 @@ func (r *reader) listedClassForClassless() *listedClass {
 			return class
 		}
 	}
-	// With the global setting WatchWithoutClass, such Ingresses are served outside of any listed class.
+	// r.classes describes the cluster's IngressClass objects. Their default does not apply with the global setting WatchWithoutClass, which
+	// serves such Ingresses outside of any listed class.
 	if r.classes.defaultClass == nil || r.WatchWithoutClass {
 		return nil
 	}
@@ -127,6 +128,7 @@ func (in *parser) requireClientIP() {
 	global := in.reader.GlobalSnippets
 	snippetTexts := []string{annotated.Server, annotated.Configuration, global.HTTP, global.Server, global.Location}
 	hasIPAllowList := in.IPAllowList != nil
+	// in.snippets is the translation of those texts. A snippet counts only if its rules reject some requests, and it mentions the client IP.
 	snippetChecksIP := in.snippets != nil && in.snippets.Rules.RestrictsAccess && slices.ContainsFunc(snippetTexts, testsClientIP.MatchString)
 	if hasIPAllowList || snippetChecksIP {
 		in.FailClosedReason = cmp.Or(in.FailClosedReason, in.WhyNoClientIP()) // FailClosedReason is the reason why all paths fail closed.

@@ -50,13 +50,14 @@ func (r *reader) newParser(src *snapshot.Ingress) *parser {
 
 func (r *reader) parse(src *snapshot.Ingress) *claim.Claim {
 	p := r.newParser(src)
-	// A canary Ingress inherits most annotations from its main Ingress. prepareCanary replaces p.src by a copy without them, and
-	// returns a function to call once the remaining annotations are read. For any other Ingress, both steps do nothing.
+	// A canary Ingress inherits most annotations from its main Ingress, so prepareCanary removes its own from p.src. completeCanary marks the
+	// claim as a canary, and must run after the remaining annotations are read. For any other Ingress, both do nothing.
 	completeCanary := p.prepareCanary(p.reader.annotations)
 	p.readFilters()     // calls readAnnotations, and turns the result into filters and settings
 	p.requireClientIP() // fails closed if an IP restriction cannot work
 	completeCanary()
-	// Handle the access control annotations of other ingress controllers.
+	// Fail closed if the Ingress has access control annotations of other ingress controllers, such as Traefik, unless a mapping in
+	// headgate.yaml replaces them by a policy.
 	p.readForeign(foreign.Mapper{Mappings: r.Mappings, Objects: r.foreignObjects})
 	p.Policies = append(p.Policies, edgepolicy.RefsFromAnnotations(p.Key(), src.Annotations)...)
 	if src.PoliciesWrittenAsLabel { // the policy annotation was written as a label by mistake
@@ -69,16 +70,16 @@ func (r *reader) parse(src *snapshot.Ingress) *claim.Claim {
 	return p.Claim
 }
 
-// parseWithDraft parses an Ingress that may have a draft. An Ingress has a draft while its manifest file has a mistake: src is then the
-// last good version, which is served, and src.Draft is the readable part of the edited version. The draft's claim goes into the field
-// Newest of the result. It is never served, and is only used to find paths that must fail closed, such as a path to which the edit adds a
-// login.
+// parseWithDraft parses an Ingress whose manifest file may have a mistake. If so, src is the last good version, which is served, and
+// src.Draft is the readable part of the edited version. The draft's claim goes into the field Newest of the result. It is never served. It
+// is only used to find paths that must fail closed, such as a path to which the edit adds a login.
 func (r *reader) parseWithDraft(src *snapshot.Ingress) *claim.Claim {
 	draft, has := src.Draft.(*snapshot.Ingress)
 	if !has {
 		return r.parse(src)
 	}
-	// If the manifest has never been valid (OnlyDraft), there is nothing to serve, and the result is an empty claim that is marked invalid.
+	// Start with an empty claim that is marked invalid. It remains if the manifest has never been valid (OnlyDraft), so that there is no
+	// version to serve.
 	c := r.newParser(src).Claim
 	c.InvalidReason = "its manifest has a mistake"
 	if !src.OnlyDraft() {
@@ -98,8 +99,8 @@ func (in *parser) addProblem(p problem.Problem) { in.Problems = append(in.Proble
 
 // readAnnotations parses the annotations into in.values, reports their mistakes, and records their access control in the claim.
 func (in *parser) readAnnotations(reader *annotations.Reader) {
-	// If in.src is not the original Ingress, it is the reduced copy that prepareCanary makes of a canary. A canary gets the configured
-	// defaults through its main Ingress, so read its annotations without defaults.
+	// A canary gets the configured defaults through its main Ingress, so read its annotations without defaults. It is recognized by in.src,
+	// which prepareCanary has replaced by a copy of the original Ingress.
 	if in.src != ingressOf(in.Claim) {
 		reader = reader.WithDefaults(annotations.Defaults{})
 	}
@@ -127,7 +128,8 @@ func (in *parser) readAnnotations(reader *annotations.Reader) {
 	in.checkBackendTLSSecret()
 	in.IPAllowList = reader.AllowListFor(&in.values) // the allowed client IPs, or nil for all
 	if ranges := in.values.SourceRanges; in.IPAllowList != nil && ranges != nil {
-		// Allow and Whitelist hold the allow-list annotation under its new and its old name. Without either, only a deny-list is set.
+		// Allow and Whitelist hold the annotations allowlist-source-range and whitelist-source-range. If neither is set, IPAllowList comes from a
+		// deny-list alone, and so still admits unknown clients.
 		in.OnlyDenyList = ranges.Allow == nil && ranges.Whitelist == nil
 	}
 	in.AccessFingerprint = reader.AccessFingerprint(in.src.Annotations) // shows whether an edit has changed the access checks

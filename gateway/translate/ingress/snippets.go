@@ -98,7 +98,8 @@ func (in *parser) applyModSecuritySnippet() {
 	firewall.CoreRules = firewall.CoreRules || in.snippets.CoreRules
 	if in.snippets.ModSecurityEngine == "on" {
 		firewall.Block = true
-		// A firewall that blocks is an access check, so add it to the text that identifies the access checks of the Ingress.
+		// A firewall that blocks is an access check. AccessFingerprint is a text that changes whenever the access checks of the Ingress change,
+		// so it must include this one.
 		in.AccessFingerprint += " blocking"
 	}
 	annotations.Put(values, firewall)
@@ -195,10 +196,11 @@ func (in *parser) applySnippetSetting(setting snippet.Setting) {
 	if strings.HasPrefix(setting.Annotation, "proxy-ssl-") {
 		backendTLS := in.values.PeerTLS
 		backendTLS.WithoutSecret = true
-		backendTLS.NameOfHost = backendTLS.NameOfHost || usesRuleHost // makes each rule use its own host as the server name
+		// With NameOfHost, each rule verifies its backend against the rule's own host, instead of against one fixed name.
+		backendTLS.NameOfHost = backendTLS.NameOfHost || usesRuleHost
 	}
 	if usesRuleHost {
-		// The summary is a line for `headgate explain`, and ends with the variable, such as $host. Replace that word with the host.
+		// The summary is a line for `headgate explain`. Its last word is the variable, such as $host, so replace that word with the host.
 		withoutLastWord := setting.Summary[:strings.LastIndex(setting.Summary, " ")+1]
 		setting.Summary = withoutLastWord + setting.Value + " (the host of each rule)"
 	}
@@ -208,9 +210,10 @@ func (in *parser) applySnippetSetting(setting snippet.Setting) {
 }
 
 // resolveBackendServerName handles "proxy_ssl_name $host". The name cannot vary by request, because each name needs its own connection
-// pool. But if every rule has a fixed host, $host is known for each rule. In that case usesRuleHost is true, and a later step gives each
-// rule its own host. name is then the first rule's host, which only serves as a valid placeholder. In all other cases, the value is
-// returned unchanged.
+// pool. But $host is constant within a rule that has a fixed host, such as shop.example.com.
+//
+// If all rules have fixed hosts, usesRuleHost is true, and a later step gives each rule its own host as the name. The returned name is then
+// only a valid placeholder, the first rule's host. In all other cases, name is the unchanged value.
 func (in *parser) resolveBackendServerName(value string) (name string, usesRuleHost bool) {
 	rules := in.src.Spec.Rules
 	hostVariables := []string{"$host", "$http_host", "$best_http_host", "$server_name", "$ssl_server_name"}
@@ -250,7 +253,7 @@ func (in *parser) addSnippets() {
 	if f.RestrictsAccess {
 		in.filters.Checks = append(in.filters.Checks, f)
 	}
-	in.addSnippetsToFingerprint(" rules " + f.ID)
+	in.addSnippetsToFingerprint(" rules " + f.ID) // f.ID identifies the content of the rules.
 	in.listSnippetPatterns()
 	// With auth-url, keep the headers of the authentication response that auth_request_set reads, and count their memory.
 	// Despite its name, basicauth.Filter also holds the settings of auth-url, in External.
@@ -266,8 +269,9 @@ func (in *parser) addSnippets() {
 func (in *parser) addSnippetsToFingerprint(rulesFingerprint string) {
 	if in.snippets.Rules.RestrictsAccess {
 		in.AccessFingerprint += rulesFingerprint
-		// Rules such as "allow 10.0.0.0/8; deny all;" admit only some clients, and so protect a backend like a login does. Rules that only block
-		// some paths, methods or user agents are weaker. Record those in DenyRulesFingerprint too, so that later stages can tell the two apart.
+		// A rule such as "allow 10.0.0.0/8; deny all;" keeps unknown clients out, as a login does. A rule that only blocks some paths, methods or
+		// user agents does not. Record rules of this weaker kind in DenyRulesFingerprint too, so that later stages do not mistake them for a
+		// login.
 		if !in.snippets.MayAdmitOnlySomeClients {
 			in.DenyRulesFingerprint = rulesFingerprint
 		}

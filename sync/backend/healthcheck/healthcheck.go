@@ -130,22 +130,21 @@ func (c *Checker) Stats() Stats { return *c.stats.Load() }
 type outcome struct {
 	probe             *probe
 	failure           error
-	stallTotalAtStart time.Duration // the total time for which this process had been stalled when the check started
+	stallTotalAtStart time.Duration // the stall detector's total when the check started, which reveals any stall during the check
 }
 
-// scheduler holds the state of Run, and is accessed only by its goroutine. It works with three related things:
-//   - A compose.Check is the request to check all peers of one upstream (a Service port). Variables of that type are called spec.
-//   - A policy holds the validated settings, such as "GET /healthz every 10 s".
-//   - A probe applies one policy to one peer, such as 10.244.1.7:8080, again and again. Each of these attempts is one check.
+// scheduler holds the state of Run, and is accessed only by its goroutine.
 //
-// Upstreams with the same peer and policy share one probe.
+// It gets a compose.Check (a "spec") for each upstream, which asks to check all its peers with a policy such as "GET /healthz every 10 s".
+// For each peer, such as 10.244.1.7:8080, it creates a probe, which repeats that check. Upstreams with the same peer and policy share one
+// probe.
 type scheduler struct {
 	*Checker
 	applied          sorted.List[*compose.Check] // the value of wanted from which the probes were made
 	probes           map[probeKey]*probe
 	upstreams        map[model.UpstreamID]*checkedUpstream
 	queue            queue              // the probes that wait for their next check, ordered by due time
-	slotsByNamespace map[string]*tenant // the slot usage of each namespace that has a running or delayed check
+	slotsByNamespace map[string]*tenant // a tenant counts the running checks of one namespace, and queues those over its limit
 	stalls           stallDetector      // measures how long this process itself did not run, for example while its VM was paused
 	running          int                // the number of checks in progress
 	results          chan outcome
@@ -180,7 +179,7 @@ func (c *Checker) Run(ctx context.Context) error {
 		if len(sched.probes) == 0 {
 			ticker.Stop() // avoid wakeups while there is nothing to check
 			sched.stalls.pause()
-			sched.publishStats(time.Now()) // Normally each tick does this. Without it, a check that has just finished would stay listed as running.
+			sched.publishStats(time.Now()) // There will be no more ticks, so publish that no check is running any more.
 		} else {
 			sched.startDueChecks(ctx)
 		}
@@ -284,8 +283,9 @@ func (sched *scheduler) isInconclusive(failed outcome) bool {
 	return sched.stalls.mayExplainTimeout(failed.stallTotalAtStart, failed.probe.policy.Timeout) || sched.lacksResources(failed.failure)
 }
 
-// nextDelay returns the time until the probe's next check. With an interval of 60 s, all first checks still run within 10 s
-// (maxFirstDelay), and would then stay bunched together. So the second check gets a random delay, which spreads them over the interval.
+// nextDelay returns the time until the probe's next check. That is the interval with some jitter, except for the second check of a long
+// interval. Suppose that the interval is 60 s. The first checks of all peers run within 10 s (maxFirstDelay), and would then stay bunched
+// together. A random delay before the second check spreads them over the whole interval.
 func (p *probe) nextDelay() time.Duration {
 	if p.checkCount == 1 && p.policy.Interval > maxFirstDelay {
 		return randomDelay(p.policy.Interval)
@@ -372,7 +372,7 @@ func (sched *scheduler) applyWantedChecks(ticker *time.Ticker) {
 	sched.publishStats(time.Now())
 }
 
-// applySpec updates the probes of one upstream, unless its peers and settings are unchanged. spec.Check holds the settings.
+// applySpec updates the probes of one upstream, unless its peers (spec.Peers) and its health check settings (spec.Check) are unchanged.
 func (sched *scheduler) applySpec(spec compose.Check) {
 	old := sched.upstreams[spec.Upstream]
 	if old != nil && samePeers(old.spec.Peers, spec.Peers) && sameSettings(old.spec.Check, spec.Check) {

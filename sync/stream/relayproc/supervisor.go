@@ -52,7 +52,7 @@ type Supervisor struct {
 	wake, changed chan struct{}
 
 	mu           sync.Mutex    // guards the next six fields
-	startupTable *desiredTable // the table from the file, for ExcludeStoredPeers; nil after the first Apply
+	startupTable *desiredTable // the table as it was read from the file at startup; nil after the first Apply
 	desired      *desiredTable
 	streamErrors map[relay.Key]string // why each failing stream is not served
 	failures     int                  // consecutive failed syncs
@@ -60,9 +60,10 @@ type Supervisor struct {
 	err          error                // the error of the last sync
 
 	// Only the goroutine of Run uses the fields below.
-	lastAttempted, stored *desiredTable // the table that was last sent, successfully or not, and the table that the file has
+	// lastAttempted is the table that was last sent, successfully or not, and stored is the table that the file has.
+	lastAttempted, stored *desiredTable
 	storeFailed           bool          // the last write to the file failed, which has been logged
-	settledEmpty          *desiredTable // a table without streams that needs no more syncs, because the process has it or is not running
+	settledEmpty          *desiredTable // an empty table that need not be sent again, because neither the process nor the file has streams
 }
 
 // desiredTable is one version of the table that the stream process should serve.
@@ -177,7 +178,8 @@ func (supervisor *Supervisor) send(ctx context.Context, want *desiredTable) (rel
 	// table that the process serves, or "" if it has none.
 	if supervisor.lastAttempted == want || want.fromDisk {
 		if status, err := relay.FetchStatus(ctx, supervisor.cfg.Dir); err == nil {
-			// The file only serves to start a process that has no table. A table that the process already serves is at least as new.
+			// Do not replace a running table by the one from the file. The file is only for a process that has no table, because a table that the
+			// process already serves is at least as new.
 			keepRunningTable := want.fromDisk && status.Table != ""
 			if status.Table == want.hash || keepRunningTable {
 				return status, nil
@@ -187,6 +189,7 @@ func (supervisor *Supervisor) send(ctx context.Context, want *desiredTable) (rel
 	supervisor.cfg.Managed.createAccessLog(want.AccessLog)
 	status, err := relay.Load(ctx, supervisor.cfg.Dir, want.encoded)
 	isNotRunning := err != nil && relay.IsNotListening(err)
+	// Without streams, no process is needed, so neither start it nor report an error.
 	if want.Empty() {
 		processHasNoStreams := err == nil || isNotRunning
 		fileHasNoStreams := supervisor.stored == want

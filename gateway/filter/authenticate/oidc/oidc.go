@@ -95,8 +95,8 @@ type ResolveInputs struct {
 	Discovered bool
 }
 
-// Read validates the spec and returns the settings, which Resolve completes later. b is the policy's block that is being read. It collects
-// the errors: b.Refuse reports one for a field, and makes the policy invalid.
+// Read validates the spec and returns the settings, which Resolve completes later. b stands for the part of the EdgePolicy that is being
+// read, and collects its errors. b.Refuse reports an error in a field, which makes the policy invalid.
 func Read(b *filter.Block, spec *Spec) *Conf {
 	if spec.Secret == "" {
 		b.Refuse(".secret", "it is empty; write the name of a Secret with the keys clientID and clientSecret")
@@ -196,8 +196,7 @@ func credentialsProblem(clientID, clientSecret, cookieKey string) string {
 }
 
 // Describe lists the settings for `headgate diff` and the dashboard. Add takes a name, the value and the default. AddComputed adds a value
-// that no user has written. AddSecret adds a value that is never shown. A change of such a value is only detected if the value begins with
-// HashPrefix, so the prefix is added here.
+// that no user has written.
 func (c Conf) Describe() filter.Settings {
 	settings := filter.Settings{}.
 		Add("issuer", c.Issuer, "").
@@ -209,6 +208,7 @@ func (c Conf) Describe() filter.Settings {
 		Add("lifetime", units.FormatDuration(time.Duration(c.LifetimeSeconds)*time.Second), units.FormatDuration(defaultLifetime)).
 		Add("afterLogout", c.AfterLogout, "").
 		AddComputed("cookie", "headgate-session-"+c.ID).
+		// AddSecret adds a value that is never shown. A diff detects a change of it only if the value begins with HashPrefix.
 		AddSecret("clientSecret", filter.HashPrefix+string(c.ClientSecret)).
 		AddSecret("cookieKey", filter.HashPrefix+string(c.Key)).
 		AddSecret("provider", filter.HashPrefix+c.Provider)
