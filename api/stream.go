@@ -34,8 +34,8 @@ func Stream() Operation {
 	}
 }
 
-// streamHandler is the HTTP handler of GET /events. It sends two kinds of events, each as a block of SSE lines (a frame):
-//   - Published events come from the field events. They have IDs, so a client can resume after a lost connection.
+// streamHandler is the HTTP handler of GET /events. It sends each event as a frame, which is a block of SSE lines. There are two kinds:
+//   - Published events are passed to Events.Publish when something happens. They have IDs, so a client can resume after a lost connection.
 //   - Polled events carry the result of a function that is called at an interval. They have no ID, and are sent when the result changes.
 type streamHandler struct {
 	events      *Events
@@ -124,7 +124,8 @@ func (s *streamHandler) sendEvents(ctx context.Context, wanted map[string]*topic
 	keepAlive := time.NewTicker(keepAliveInterval)
 	defer keepAlive.Stop()
 	frames := fmt.Sprintf("retry: 2000\nid: %d\n\n", lastID) // tells the client to reconnect after 2 s, and where to resume
-	// Each round sends what the previous select has put into frames, together with any new published events. Then it waits again.
+	// frames holds the text that waits to be sent. Each round appends any new published events, and sends the text. The select then waits for
+	// a reason to send again, and replaces frames.
 	for {
 		events, arrived := s.events.eventsAfter(lastID) // The channel arrived signals the next event.
 		for _, e := range events {

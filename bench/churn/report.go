@@ -11,15 +11,16 @@ import (
 	"headgate/bench/stage"
 )
 
-// result is printed as JSON on the last line of the report. Each ratio divides a latency percentile during endpoint changes ("churn") by
-// the same percentile of the same proxy without changes ("quiet"). headgate also has a third phase, "busy", in which the API server gets
-// writes that change no endpoint. The printed report calls a phase a "stretch", and a load.Segment holds the requests of one phase.
+// result is printed as JSON on the last line of the report.
+//
+// The benchmark has a phase without changes ("quiet"), and one with endpoint changes ("churn"). P99Ratio divides headgate's p99 latency
+// during churn by its p99 latency while quiet, and P999Ratio does the same for p99.9.
 type result struct {
 	Errors    int         `json:"errors"`
 	Stale     int         `json:"stale_after_ack"` // requests that reached an endpoint after its removal
 	P99Ratio  float64     `json:"p99_ratio"`
 	P999Ratio float64     `json:"p999_ratio"`
-	Busy      ratios      `json:"against_busy"`  // churn compared with equally many API writes that headgate ignores
+	Busy      ratios      `json:"against_busy"`  // churn compared with the phase "busy", whose API writes change no endpoint
 	DaemonCPU float64     `json:"daemon_cpu_ms"` // per change
 	Nginx     nginxResult `json:"nginx"`
 }
@@ -40,7 +41,8 @@ func churnRatio(stats *proxyStats, quantile float64) float64 {
 	return latencyRatio(&stats.quiet, &stats.churn, quantile)
 }
 
-// latencyRatio divides a latency quantile of the measured requests by the same quantile of the baseline.
+// latencyRatio divides a latency quantile of one phase (measured) by the same quantile of another (baseline). A load.Segment holds the
+// requests of one phase.
 func latencyRatio(baseline, measured *load.Segment, quantile float64) float64 {
 	base := baseline.Latency(quantile)
 	if base == 0 {
@@ -49,6 +51,7 @@ func latencyRatio(baseline, measured *load.Segment, quantile float64) float64 {
 	return figure.Round(float64(measured.Latency(quantile))/float64(base), 2)
 }
 
+// report prints the results as a table, followed by the line of JSON. The printed text calls a phase a "stretch".
 func report(ctx context.Context, out io.Writer, opts options, results measurements) error {
 	heading := figure.Heading{
 		Command: stage.Command("bench-churn"), Machine: stage.Machine(),
@@ -89,6 +92,7 @@ func report(ctx context.Context, out io.Writer, opts options, results measuremen
 		"\nCPU time of the daemon a change: %.1f ms\nrequests to an endpoint after the acknowledgement that it had gone: %d %s\n",
 		perChange, results.staleRequests, results.firstStaleRequest)
 	for name, r := range map[string]*proxyStats{"headgate": &results.headgate, "nginx": &results.nginx} {
+		// FirstFailure is "" for a phase without failures, so this joins the messages of the phases that had one.
 		if first := r.churn.FirstFailure + r.quiet.FirstFailure + r.busy.FirstFailure; first != "" {
 			summary += fmt.Sprintf("%s, first failure: %s\n", name, first)
 		}

@@ -15,16 +15,14 @@ import (
 
 // This file produces the warnings about an ingress-nginx ConfigMap. Each ConfigMap "key" maps to "settings" of headgate.yaml, for
 // example proxy-real-ip-cidr to trustedProxies. headgate.yaml wins if both are set.
-//
-// An applier applies one ConfigMap, and embeds the Result. r.fileConfig is headgate.yaml alone, r.Kept.Values has the ConfigMap's
-// accepted values, and r.Config combines the two. r.keys describes all known keys.
 
-// reportOverrides warns about each key that headgate.yaml overrides with a different value, and lists the other keys in r.Applied.
+// reportOverrides warns about each key that headgate.yaml overrides with a different value, and lists the other keys in r.Applied. It goes
+// through r.Kept.Values, which holds the ConfigMap's accepted values by key.
 func (r *applier) reportOverrides() {
 	for _, name := range slices.Sorted(maps.Keys(r.Kept.Values)) {
 		key := r.keys[name]
-		// A key counts as overridden only if it would change a setting that headgate.yaml sets. To find out, apply the key to a copy of the
-		// configuration, and pretend with noneSetByAdmin that headgate.yaml sets nothing.
+		// A key counts as overridden only if it would change a setting that headgate.yaml sets. To find out, apply the key to a copy of
+		// fileConfig, which is headgate.yaml alone. With noneSetByAdmin, the key may overwrite any setting of that copy.
 		ifApplied := r.fileConfig
 		overridden := false
 		_ = key.applyTo(&ifApplied, r.Kept.Values, noneSetByAdmin) // the value was validated earlier
@@ -55,7 +53,7 @@ func (r *Result) Warn(key string, reason problem.Reason, text string) {
 
 // warnAboutSurprises reports keys that are in effect, but may not do what their author expects.
 func (r *applier) warnAboutSurprises() {
-	c := r.Config
+	c := r.Config // headgate.yaml with the ConfigMap applied
 	values := r.Kept.Values
 	// warnIf warns about the key if the condition holds, and if the key is in effect.
 	warnIf := func(name string, condition bool, reason problem.Reason, text string) {
@@ -86,13 +84,13 @@ func (r *applier) warnAboutSurprises() {
 		"has no effect because otlp-collector-host is not set")
 }
 
-// checkSnippetKeepsPathsOpen returns an error if a global snippet of nginx directives would make every path fail closed.
-// It returns nil for keys that are no snippets.
+// checkSnippetKeepsPathsOpen returns an error if a global snippet has an nginx directive that headgate can neither translate nor safely
+// ignore. Such a directive makes every path fail closed. For a key that is not a snippet, the function returns nil.
 //
-// A snippet may refer to definitions in http-snippet, so the check takes that key from others, the values that are accepted so far. Keys
-// are processed alphabetically, so http-snippet is accepted before location-snippet and server-snippet are checked.
-func checkSnippetKeepsPathsOpen(key, value string, others map[string]string) error {
-	snippets := snippet.Global{HTTP: others["http-snippet"]}
+// acceptedValues holds the ConfigMap values that have been accepted so far. The check needs http-snippet from them, because the other two
+// snippets may refer to its definitions. Keys are processed alphabetically, so http-snippet comes before those two.
+func checkSnippetKeepsPathsOpen(key, value string, acceptedValues map[string]string) error {
+	snippets := snippet.Global{HTTP: acceptedValues["http-snippet"]}
 	switch key {
 	case "http-snippet":
 		snippets.HTTP = value
@@ -115,9 +113,8 @@ func checkSnippetKeepsPathsOpen(key, value string, others map[string]string) err
 func (r *applier) checkSnippets() {
 	s := r.Config.GlobalSnippets
 	for _, finding := range (snippet.Global{HTTP: s.HTTP, Server: s.Server, Location: s.Location}).Check() {
-		// Source is the snippet's key. The first case skips a snippet that comes from headgate.yaml, and not from the ConfigMap.
 		switch {
-		case !slices.Contains(r.Applied, finding.Source):
+		case !slices.Contains(r.Applied, finding.Source): // Source is the snippet's key. Skip a snippet that comes from headgate.yaml.
 		case finding.FailsClosed:
 			r.fail(finding.Source, "%s: %s", finding.Source, finding.Message)
 		default:

@@ -9,9 +9,8 @@ import (
 	"headgate/gateway/problem"
 )
 
-// applyClasses applies the ingress-nginx ConfigMap of each Ingress class that has its own, and adds the results to r. When it is called, r
-// has already applied the common ConfigMap, which serves the classes without their own. r.fileConfig is headgate.yaml alone, and r.Config
-// is headgate.yaml with the common ConfigMap applied.
+// applyClasses applies the ingress-nginx ConfigMap of each Ingress class that has its own, and adds the results to r. The other classes use
+// the common ConfigMap, which r has already applied to r.Config.
 //
 // lastGood has the values that the previous run accepted, by class name. verify tests whether nginx would accept a configuration.
 func (r *applier) applyClasses(lastGood map[string]Kept, verify Verify) {
@@ -20,7 +19,8 @@ func (r *applier) applyClasses(lastGood map[string]Kept, verify Verify) {
 		if class.ConfigMap == "" || class.ConfigMap == r.fileConfig.Compat.IngressNginx.ConfigMap {
 			continue
 		}
-		// Each class gets a separate applier. It starts from headgate.yaml, so the class inherits nothing from the common ConfigMap.
+		// Each class gets a separate applier. It starts from fileConfig, which is headgate.yaml alone, so the class inherits nothing from the
+		// common ConfigMap.
 		forClass := &classApplier{name: class.Name, applier: applier{
 			fileConfig: r.fileConfig, snapshot: r.snapshot, lastGood: lastGood[class.Name], keys: r.keys,
 			namedBy: fmt.Sprintf("ingressClasses[%d].configMap", i), // the setting that names the ConfigMap, for messages
@@ -37,11 +37,9 @@ func (r *applier) applyClasses(lastGood map[string]Kept, verify Verify) {
 	r.Kept.Classes = map[string]Kept{}
 	r.AppliedToClass = map[string][]string{}
 	for _, forClass := range classes {
-		// Config is the class's effective configuration. Kept has the accepted values, which become lastGood in the next run. Applied lists the
-		// ConfigMap keys that are in effect.
-		r.Config.OfClass[forClass.name] = &forClass.Config
-		r.Kept.Classes[forClass.name] = forClass.Kept
-		r.AppliedToClass[forClass.name] = forClass.Applied
+		r.Config.OfClass[forClass.name] = &forClass.Config // the class's effective configuration
+		r.Kept.Classes[forClass.name] = forClass.Kept      // the accepted values, which become lastGood in the next run
+		r.AppliedToClass[forClass.name] = forClass.Applied // the ConfigMap keys that are in effect
 		r.Problems = append(r.Problems, forClass.Problems...)
 		// UnknownConfigMap names a ConfigMap that is missing or unreadable and has no last good values, and Unknown gives the reason. The result
 		// has room for only one such ConfigMap, so keep the first.
@@ -63,8 +61,8 @@ type classApplier struct {
 	name string
 }
 
-// reportConflicts warns about each setting that nginx has only once for all classes, but that differs between this class and the common
-// configuration. A setting also differs if the common ConfigMap changes it and the class's ConfigMap does not.
+// reportConflicts warns if this class wants another value than the common configuration for a setting that nginx has only once. That also
+// happens if only the common ConfigMap sets the value, because the class then wants the default.
 //
 // A "key" is an entry of a ConfigMap, and it maps to one or more "settings" of headgate.yaml. For example, the key block-cidrs maps to the
 // setting block.cidrs.
@@ -85,7 +83,7 @@ func (a *classApplier) reportConflicts(common config.Config) {
 			if config.PerClass(setting) || a.Config.Text(setting) == common.Text(setting) {
 				continue
 			}
-			if setting == "modsecurity.block" && a.Config.ModSecurity.Block { // a class can turn blocking on for itself, but not off
+			if setting == "modsecurity.block" && a.Config.ModSecurity.Block { // A class can turn ModSecurity's blocking on for itself, but not off.
 				continue
 			}
 			// The class's value has no effect, so remove the key from the list of keys in effect. A block list does have an effect, because
@@ -107,12 +105,12 @@ func (a *classApplier) reportConflict(key, setting string, common config.Config)
 			"every class refuses the entries of all lists; write the same list for all classes", key, a.name)
 		return
 	}
-	values := "another value"
+	valueDescription := "another value"
 	if config.IsSafeToShow(setting) {
-		values = fmt.Sprintf("%s instead of %s", problem.Quote(common.Text(setting)), problem.Quote(a.Config.Text(setting)))
+		valueDescription = fmt.Sprintf("%s instead of %s", problem.Quote(common.Text(setting)), problem.Quote(a.Config.Text(setting)))
 	}
 	a.warn(key, problem.SharedSetting, "%s cannot differ for class %s, because nginx has that setting only once; the class gets %s; "+
-		"choose one value for all classes, and write it as %s in headgate.yaml", key, a.name, values, setting)
+		"choose one value for all classes, and write it as %s in headgate.yaml", key, a.name, valueDescription, setting)
 }
 
 func isBlockList(setting string) bool {

@@ -70,26 +70,25 @@ func Apply(file config.Config, s *snapshot.Snapshot, last Kept, verify Verify) R
 
 // apply applies the ConfigMap "namespace/name". If configMap is "", the result is the unchanged file.
 func (r *applier) apply(configMap string, verify Verify) {
-	name, named := config.ParseKey(configMap)
+	name, hasConfigMap := config.ParseKey(configMap)
 	if r.lastGood.ConfigMap != name.String() { // the last good values belong to a different ConfigMap
-		// Keep only whether the host has served traffic without a ConfigMap.
+		// Keep only the flag that this host has served traffic without any ConfigMap, which does not depend on the ConfigMap's name.
 		r.lastGood = Kept{servedWithoutConfigMap: r.lastGood.servedWithoutConfigMap}
 	}
 	r.lastGood.Classes = nil // applyClasses handles the values of the classes
 	r.Config = r.fileConfig
 	r.object = problem.ObjectOf("ConfigMap", &snapshot.Meta{Key: name})
-	if named {
+	if hasConfigMap {
 		r.read(name, verify)
 	}
 }
 
 // Restore rebuilds the result of the last Apply from the stored values. It is used at startup, before the cluster has been read.
 func Restore(file config.Config, kept Kept) Result {
-	// The snapshot is empty, so every ConfigMap counts as missing, and its last good values apply. Discard the problems about that, and keep
-	// the stored ConfigMaps of ports, which Apply drops as deleted.
+	// With an empty snapshot, every ConfigMap counts as missing, so its last good values apply.
 	r := Apply(file, &snapshot.Snapshot{}, kept, nil)
-	r.Problems = nil
-	r.Kept.Ports = kept.Ports
+	r.Problems = nil          // They only report that the ConfigMaps are missing.
+	r.Kept.Ports = kept.Ports // Apply has dropped the ConfigMaps of TCP and UDP ports, because it took them for deleted.
 	return r
 }
 
@@ -233,9 +232,9 @@ func (r *applier) acceptEntry(name, value string) {
 	if err == nil {
 		err = key.validate(value)
 	}
-	// A snippet of nginx configuration can be valid, and still make all paths fail closed because headgate cannot translate it. One such edit
-	// must not take down a working gateway. So if the previous snippet kept the paths open, the new one counts as invalid, and the previous
-	// one stays in effect. For a key that is not a snippet, checkSnippetKeepsPathsOpen always returns nil.
+	// A valid snippet of nginx configuration can still make all paths fail closed, if headgate cannot translate it. Such an edit must not take
+	// down a working gateway. So it counts as invalid if the previous snippet kept the paths open, and the previous snippet stays in effect.
+	// For a key that is not a snippet, checkSnippetKeepsPathsOpen always returns nil.
 	previous, hasPrevious := r.lastGood.Values[name]
 	if err == nil && hasPrevious {
 		previousIsHarmless := checkSnippetKeepsPathsOpen(name, previous, r.lastGood.Values) == nil
@@ -256,29 +255,30 @@ func (r *applier) acceptEntry(name, value string) {
 // closed, and a list keeps its valid entries.
 func (r *applier) substitute(key Key, value string, err error, check func(string) error) {
 	delete(r.Kept.Values, key.Name)
-	meanwhile := "the default applies" // the end of the message; it stays if no case below matches
-	// Broken lists the access restrictions that had no last good value. For such a list, the last case below has stored the valid entries of
-	// an invalid value, and those do not count as a last good value.
+	consequence := "the default applies" // ends the problem's message; each case below replaces it
+	// The previous run may have stored only the valid entries of an invalid list. It has then listed the key in Broken, and that value does
+	// not count as a last good value.
 	last, found := r.lastGood.Values[key.Name]
 	hasLastGood := found && !slices.Contains(r.lastGood.Broken, key.Name)
 	switch {
 	case r.fileConfig.IsSetByAdmin(key.Settings[0]):
-		meanwhile = "nothing changes, because " + key.Settings[0] + " in headgate.yaml wins anyway"
+		consequence = "nothing changes, because " + key.Settings[0] + " in headgate.yaml wins anyway"
 	case hasLastGood && check(last) == nil:
 		r.Kept.Values[key.Name] = last
-		meanwhile = "its last good value applies"
-	// Only nginx has rejected this snippet. Dropping it would also drop its access restrictions, so replaceRejectedValues puts it back.
+		consequence = "its last good value applies"
+	// The snippet passes headgate's own validation, so it is nginx that has rejected it. The caller, replaceRejectedValues, keeps such a
+	// snippet, because dropping it would also drop its access restrictions.
 	case isGlobalSnippet(key.Name) && key.validate(value) == nil:
-		meanwhile = "each Ingress keeps its last good version, or answers 503"
+		consequence = "each Ingress keeps its last good version, or answers 503"
 	case key.restriction == authentication:
 		r.Kept.Broken = append(r.Kept.Broken, key.Name)
-		meanwhile = "the paths that need global authentication answer 503"
+		consequence = "the paths that need global authentication answer 503"
 	case key.restriction != unrestricted:
 		r.Kept.Broken = append(r.Kept.Broken, key.Name)
-		meanwhile = "only its valid entries apply"
+		consequence = "only its valid entries apply"
 		r.Kept.Values[key.Name] = key.salvage(value, check)
 	}
-	r.fail(key.Name, "%s: %v; until then %s", key.Name, err, meanwhile)
+	r.fail(key.Name, "%s: %v; until then %s", key.Name, err, consequence)
 }
 
 // replaceRejectedValues handles values that only nginx can reject, such as an unknown cipher.

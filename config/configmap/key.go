@@ -60,7 +60,7 @@ func noneSetByAdmin(string) bool { return false }
 // which isSetByAdmin is true, because a value in headgate.yaml takes precedence.
 func (k Key) applyTo(c *config.Config, values map[string]string, isSetByAdmin func(string) bool) error {
 	if k.convert == nil {
-		return nil // the key comes from the last good values of another release, and this release does not support it
+		return nil // This release does not support the key, but another release has stored it among the last good values.
 	}
 	converted, err := k.convert(values[k.Name], values)
 	if err != nil || converted == nil {
@@ -95,8 +95,8 @@ func (k Key) validate(value string) error {
 	return nil
 }
 
-// salvage returns the valid entries of an invalid list, as judged by check. The valid entries may still be rejected together, because the
-// list is too long. salvage then drops a tenth at a time from the end. An allow-list without any valid entry fails closed.
+// salvage returns the usable part of an invalid list. For example, it turns "10.0.0.0/8, oops" into "10.0.0.0/8". check says whether a list
+// is valid. If nothing is left of an allow-list, the result admits no client.
 func (k Key) salvage(value string, check func(string) error) string {
 	entries := splitWords(value)
 	if k.restriction == patternList {
@@ -104,6 +104,7 @@ func (k Key) salvage(value string, check func(string) error) string {
 	}
 	valid := func(list []string) bool { return check(strings.Join(list, ",")) == nil }
 	entries = validEntries(entries, valid)
+	// Each entry is valid now, but the list may still be too long. Drop a tenth at a time from its end.
 	for len(entries) > 0 && !valid(entries) {
 		entries = entries[:len(entries)*9/10]
 	}
@@ -146,7 +147,7 @@ func withImpliedDefaults(values map[string]string, file config.Config) map[strin
 		all[proxyRealIPCIDR] = "0.0.0.0/0"
 	}
 	if values[collectorHost] != "" && !file.IsSetByAdmin("tracing.endpoint") {
-		// In ingress-nginx, naming a collector does not turn tracing on. Once tracing is on, every request is sampled.
+		// Supply two defaults of ingress-nginx: naming a collector does not turn tracing on, and once it is on, every request is sampled.
 		all["enable-opentelemetry"] = "false"
 		all[otelSampler] = "AlwaysOn"
 	}

@@ -20,8 +20,8 @@ type Direct struct {
 	// ClusterIP is an IPv4 cluster IP, or zero. It serves as a test: a node that answers ARP requests for a cluster IP would also answer them
 	// for the load balancer address, and so take that address from the edge hosts.
 	ClusterIP netip.Addr `json:"clusterIP,omitzero"`
-	// Controls maps each node to an endpoint on that node (a pod or the NodePort) for a control experiment. If the node fails a DSR probe, the
-	// prober opens a normal connection to this endpoint. If that works, the cause is DSR. If it fails too, the cause may be a NetworkPolicy
+	// Controls helps to find out why a node fails a DSR probe. It maps each node to an endpoint on that node (a pod or the NodePort), to which
+	// the prober then opens a normal connection. If that connection works, the cause is DSR. If it fails too, the cause may be a NetworkPolicy
 	// that blocks the edge host.
 	Controls map[netip.Addr]netip.AddrPort `json:"controls,omitempty"`
 	// HealthPort is the Service's healthCheckNodePort, or 0. Probes can use it even if the Service has no TCP port.
@@ -50,11 +50,10 @@ func (d *Direct) Has(node netip.Addr) bool {
 	return (&Service{Peers: d.Nodes}).HasPeer(netip.AddrPortFrom(node, 0))
 }
 
-// NodesOf computes Direct.Nodes. pods has one entry for each pod, with the address of the pod's node.
-// Only the healthiest pods in the IP family of serviceIP are counted. For example, two pods on node A and one on node B give A the
-// weight 2 and B the weight 1.
+// NodesOf computes Direct.Nodes. pods has one entry for each pod, but the entry's address is that of the pod's node. For example, two pods
+// on node A and one on node B give A the weight 2 and B the weight 1. At most MaxPeers pods are counted.
 func NodesOf(pods []model.Peer, serviceIP netip.Addr) (nodes []Peer) {
-	best := usablePeers(pods, serviceIP)
+	best := usablePeers(pods, serviceIP) // the healthiest pods in the IP family of serviceIP
 	slices.SortFunc(best, func(a, b Peer) int { return a.Address.Compare(b.Address) })
 	// After sorting, the entries of one node are adjacent. The first adds the node, and each further entry adds 1 to its weight.
 	for _, p := range best[:min(len(best), MaxPeers)] {

@@ -139,8 +139,8 @@ func Plan(m *model.Model, vips ...netip.Addr) Desired {
 		service.setPeers(m, backends, MaxPeers)
 		nodePorts := m.BypassedNodePorts(stream)
 		service.BypassedNodePorts = nodePorts[:min(len(nodePorts), MaxPeers)]
-		// The hash tables use kernel memory, and more peers need a larger table. Once a namespace is over its budget, set the peers again, but
-		// only smallTablePeers (16) of them.
+		// Each service has a hash table in kernel memory, and more peers need more slots. Once a namespace has used up its budget of slots, each
+		// of its further services is cut down to smallTablePeers (16) peers.
 		slotsByNamespace[stream.Namespace] += service.SlotCount()
 		if slotsByNamespace[stream.Namespace] > maxSlotsPerNamespace {
 			service.setPeers(m, backends, smallTablePeers)
@@ -152,7 +152,8 @@ func Plan(m *model.Model, vips ...netip.Addr) Desired {
 
 // setSourceRanges restricts the service to the client IPs that the stream allows.
 func (s *Service) setSourceRanges(stream *model.Stream) {
-	// TLS streams with different server names share a port. The kernel cannot see the name, so it cannot check their source ranges.
+	// A nil Sources allows all clients. A stream with a ServerName shares its port with other TLS streams. The kernel cannot see the server
+	// name, so it cannot tell whose source ranges apply.
 	if stream.Sources == nil || stream.ServerName != "" {
 		return
 	}

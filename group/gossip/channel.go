@@ -14,9 +14,9 @@ import (
 // Edge hosts talk to each other with HTTP/1.1 over mutual TLS 1.3 on the gossip port (docs/design/host-channel.md). This file has
 // both sides of the handshake. There is no CA: each host derives its TLS key from the group's shared secret.
 //
-// Each side puts a greeting, with its host name, group name and key ID, into the subject of its certificate. The handshake itself only
-// checks that the greeting is well-formed. Each side checks the other's key right after the handshake, before it sends or reads any data.
-// If a wrong key aborted the handshake, the server would never see the client's greeting, and could not report which host has that key.
+// Each side puts a greeting, with its host name, group name and key ID, into the subject of its certificate. The handshake succeeds even
+// with a wrong key, so that the server gets to see the client's greeting, and can report which host has that key. Each side therefore
+// checks the other's key right after the handshake, before it sends or reads any data.
 const (
 	channelLabel = "gossip channel" // the label for deriving the TLS key from the shared secret
 	controlPath  = "/v1/control"    // the URL path for control requests, which have a JSON body
@@ -113,8 +113,8 @@ func (c Caller) checkServer(state tls.ConnectionState) error {
 	return &refusedError{server}
 }
 
-// serverConfig returns the TLS configuration for one client. The client names the ID of its key in the SNI. If this host accepts that key,
-// it presents the same key. Otherwise it presents its own current key, so that the client can report both key IDs.
+// serverConfig returns the TLS configuration for one client, which sends the ID of its key as the SNI name. If this host accepts that key,
+// its certificate uses the same key. Otherwise the certificate uses this host's current key, so that the client can report both key IDs.
 func (g *Gossip) serverConfig(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	g.cfg.Yield()            // lets a process with real-time priority limit the CPU time that it spends on handshakes
 	ring := g.keyRing.Load() // the keys that this host accepts; the first is its current key

@@ -18,8 +18,8 @@ const (
 	// clashTieWindow is the age difference up to which two processes count as equally old, so that their random instance numbers decide the
 	// clash. Such small differences are unreliable, because the two ages are measured at different moments.
 	clashTieWindow = time.Second
-	// newProcessAge is the age up to which a process expects to be the younger one. If it sees its name elsewhere, it refuses to serve at
-	// once, even before it has contacted the other process.
+	// newProcessAge is the age up to which a process counts as newly started. A new process will probably lose a clash. So it refuses to serve
+	// as soon as it sees its name at another address, even before it has contacted the other process.
 	newProcessAge = 30 * time.Second
 	// maxClashPollFailures is the number of consecutive failed polls after which the other process counts as gone.
 	maxClashPollFailures = 3
@@ -131,13 +131,12 @@ func (g *Gossip) watchClash(ctx context.Context) {
 // pollClashingHost sends a hello to the suspected address. It decides the clash if another process with our name responds.
 // It ends the clash if the response comes from another name or from this process itself, or after repeated failures.
 func (g *Gossip) pollClashingHost(ctx context.Context, address string) {
-	// theirGreeting has the other host's name, and its Verdict is welcome if that host has accepted our key. response has the other process's
-	// instance number and age.
+	// The other side returns its identity (theirGreeting), and a response with the instance number and the age of its process.
 	theirGreeting, response, err := g.sendHello(ctx, address)
 	if ctx.Err() != nil {
 		return
 	}
-	authenticated := err == nil && theirGreeting.Verdict == welcome
+	authenticated := err == nil && theirGreeting.Verdict == welcome // welcome means that the other host has accepted our key.
 	switch {
 	case authenticated && theirGreeting.Host == g.cfg.Host && response.Instance != g.instance: // Another process has our name.
 		g.resolveNameClash(clashParty{

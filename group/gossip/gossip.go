@@ -33,8 +33,8 @@ type Config struct {
 	Cluster string
 	// Host is the unique name of this host, with the same syntax as Cluster.
 	Host string
-	// Bind is the address to listen on, for TCP and UDP. With 0.0.0.0 or ::, the host advertises the local address from which it reaches
-	// the first peer. With port 0, which tests use, the kernel chooses the port.
+	// Bind is the address to listen on, for TCP and UDP. If its IP is 0.0.0.0 or ::, the other hosts need a specific one. This host then tells
+	// them the source address of its route to the first peer. With port 0, which tests use, the kernel chooses the port.
 	Bind netip.AddrPort
 	// Advertise is the address under which other hosts reach this host, for example behind NAT. It defaults to Bind.
 	Advertise netip.AddrPort
@@ -273,11 +273,13 @@ func (g *Gossip) memberlistConfig(t *transport) *memberlist.Config {
 	conf.EnableCompression = false
 	conf.TCPTimeout = controlTimeout
 	conf.PushPullInterval = 15 * time.Second
-	// Gossiping at the same moments as probing saves wake-ups of an idle process. Gossip.broadcastQuickly speeds up urgent updates.
+	// Gossip only as often as memberlist probes, once per second, so that an idle process rarely wakes up. Gossip.broadcastQuickly speeds up
+	// urgent updates.
 	conf.GossipInterval = conf.ProbeInterval
-	// The next two settings limit memberlist's adaptive timeouts (Lifeguard), which would slow down failure detection in a small group.
-	// memberlist delays declaring a host dead until SuspicionMult - 2 other hosts have confirmed the failure. With the value 2, it waits for
-	// no confirmation, which a small group may be unable to give.
+	// The next two settings limit memberlist's adaptive timeouts (Lifeguard), which would slow down failure detection in a small group:
+	//   - memberlist delays declaring a host dead until SuspicionMult - 2 other hosts have confirmed the failure. With the value 2, it
+	//     waits for no confirmation, which a small group may be unable to give.
+	//   - A host that finds itself slow stretches its probe interval, by a factor of up to AwarenessMaxMultiplier. The default is 8.
 	conf.SuspicionMult = 2
 	conf.AwarenessMaxMultiplier = 2
 	conf.DeadNodeReclaimTime = time.Second // Free the name of a dead host quickly, so that the host can return with a new address.

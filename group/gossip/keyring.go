@@ -159,14 +159,14 @@ func (k keyring) retiredAt(id string) (time.Time, bool) {
 // openKeyring loads the keyring file, or creates it from the configured secrets. A damaged file is logged, set aside and replaced. With an
 // empty path, nothing is stored.
 //
-// The file normally wins, because it has the result of any rotation. But if the administrator has changed the configured secrets, they come
-// into use, and the file's secrets only remain accepted.
+// The file normally takes precedence over the configured secrets, because it has the result of any rotation. The exception is that the
+// administrator has changed the configured secrets. The first of those then comes into use, and the file's secrets are only accepted.
 func openKeyring(path string, configured []Secret, log *slog.Logger) (keyring, error) {
 	fresh := keyring{Secrets: configured, Seed: joinSecretIDs(configured)}
 	if path == "" {
 		return fresh, nil
 	}
-	if len(configured) == 0 {
+	if len(configured) == 0 { // There is nothing to create the file from, so it must exist and be valid.
 		return readKeyring(path)
 	}
 	content, err := readPrivateFile(path)

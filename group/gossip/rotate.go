@@ -166,7 +166,7 @@ func (g *Gossip) sendToOtherMembers(ctx context.Context, req request) ([]Outcome
 }
 
 func (g *Gossip) sendToMember(ctx context.Context, m Member, req request) Outcome {
-	// identity is the result of the handshake: which host has responded, and whether it has admitted this host.
+	// identity says which host has responded. Its Verdict is welcome if that host has accepted our key.
 	identity, response, err := g.send(ctx, m.Name, req)
 	outcome := Outcome{Host: m.Name}
 	switch {
@@ -283,8 +283,8 @@ func forgetKey(k keyring, id string) (keyring, error) {
 	return keyring{Secrets: remainingSecrets, Retired: k.Retired, Seed: k.Seed, Turn: k.Turn}, nil
 }
 
-// adoptPeerKeyring lets a host catch up with a rotation that it has missed. It takes the secrets from a peer's response to a hello, which
-// this host sends before it joins, if the peer's keyring is newer than the local one.
+// adoptPeerKeyring lets this host catch up with a rotation that it has missed. Before it joins a peer, this host sends a hello request. If
+// the peer has a newer keyring, the response carries the peer's secrets, and they replace the local ones.
 func (g *Gossip) adoptPeerKeyring(response peerResponse) error {
 	// Ignore a response without secrets, which is the usual case, and one with more secrets than a keyring can have.
 	if len(response.Secrets) == 0 || len(response.Secrets) > maxSecrets {
@@ -350,9 +350,9 @@ func (g *Gossip) installKeys(next keyring) error {
 	if err := g.encryptionKeys.UseKey(wanted[0]); err != nil {
 		return fmt.Errorf("use a key: %w", err)
 	}
-	// Remove the unwanted keys from the end of the list. UseKey has moved the key in use to the front, so the key that it replaces comes after
-	// it. In memberlist v0.7.0, removing any key but the last shifts the elements of a slice that other goroutines are reading, which is a
-	// data race.
+	// Remove the unwanted keys, always from the end of the list. In memberlist v0.7.0, removing any other key would be a data race, because it
+	// shifts the elements of a slice that other goroutines are reading. After a rotation, the old key is at the end, because UseKey has moved
+	// the new key to the front.
 	for { // ends when the last key is a wanted one
 		keys := g.encryptionKeys.GetKeys()
 		last := keys[len(keys)-1]

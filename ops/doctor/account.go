@@ -26,8 +26,8 @@ func (r *checker) daemonAccount() (a account.Account, ok bool) {
 	return account.Find(r.Host.Root, account.Daemon)
 }
 
-// nginxUser returns the unprivileged account under which root should run nginx for a check. Unlike daemonAccount, it also applies when
-// the daemon manages nginx itself.
+// nginxUser returns the account under which a check runs nginx, so that nginx does not run as root. That is the daemon's account. Unlike
+// daemonAccount, nginxUser also returns it if the daemon manages nginx itself.
 func (r *checker) nginxUser() (a account.Account, ok bool) {
 	if r.Host.UID != 0 {
 		return account.Account{}, false

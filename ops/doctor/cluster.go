@@ -202,10 +202,10 @@ func (r *checker) checkExcessPermissions(ctx context.Context, client kubernetes.
 // checkPermissions tests each RBAC rule that headgate needs with a SelfSubjectAccessReview, which every user may create. It skips the
 // rules for kinds that are not installed in the cluster.
 func (r *checker) checkPermissions(ctx context.Context, client kubernetes.Interface, config *rest.Config) {
-	options := r.neededRoles(ctx, client) // says which features are in use, and so which rules are needed
+	options := r.neededRoles(ctx, client) // the input from which rbac.Rules derives the rules, such as the features in use
 	options.Account = rbac.Account(kubewatch.AccountOf(config))
 	// An administrator may let headgate read Secrets only in chosen namespaces (`headgate rbac --secrets granted`). Detect that setup, so that
-	// the lack of access to all Secrets is not reported. EndpointsOnly is set for an additional cluster, to which this does not apply.
+	// the lack of access to all Secrets is not reported. Skip the detection for an additional cluster that only supplies endpoints.
 	options.GrantedSecrets = !options.EndpointsOnly && r.grantsSecretsByNamespace(ctx, client)
 	rules := slices.DeleteFunc(rbac.Rules(options), func(rule rbac.Rule) bool {
 		kind, _ := snapshot.KindNamed(rule.Kind)

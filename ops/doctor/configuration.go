@@ -15,7 +15,7 @@ import (
 	"headgate/internal/shell"
 )
 
-// These fixes apply a changed configuration. None of them drops a request. A fix is the first argument of r.warn and r.fail.
+// These are the fixes that the findings below suggest for applying a changed configuration. None of them drops a request.
 const (
 	byReload     = "headgate reload"
 	byRestart    = "systemctl restart headgate (the proxy keeps serving meanwhile)"
@@ -40,10 +40,9 @@ func (r *checker) checkConfiguration(ctx context.Context) {
 	case !r.conditions.Has(health.DaemonUnresponsive): // No daemon runs.
 		r.ok("no daemon answers in %s", r.Config.RuntimeDir)
 	case !r.isDoctor:
-		// A daemon runs, but does not respond, so DaemonUnresponsive is the only entry of r.conditions. `headgate check` only warns about it,
-		// because a failed check would block the restart that fixes it. `headgate doctor` needs no line here: it has already reported the
-		// condition as a failure.
-		r.addCondition(Warn, r.conditions[0])
+		// A daemon runs, but does not respond. `headgate doctor` has already reported that as a failure. `headgate check` only warns, because a
+		// failed check would block the restart that fixes the daemon.
+		r.addCondition(Warn, r.conditions[0]) // Without a response from the daemon, DaemonUnresponsive is the only condition.
 	}
 }
 

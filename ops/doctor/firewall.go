@@ -64,10 +64,11 @@ func (r *checker) fixForClientPorts(ctx context.Context, ports []netip.AddrPort)
 	return r.firewallFix(ctx, openings, "TCP "+portList(ports))
 }
 
-// describeHostPorts lists the ports that the edge hosts use among themselves: gossip.listen, vip.listen for heartbeats, and FlowPort.
+// describeHostPorts lists the ports that the edge hosts use among themselves, as in "TCP and UDP ports 7946 and 7947 between the hosts".
 func (r *checker) describeHostPorts() string {
 	text := fmt.Sprintf("TCP and UDP ports %d and %d", r.Config.Gossip.Listen.Port(), r.Config.VIP.Listen.Port())
-	// The hosts copy the state of forwarded connections to each other over FlowPort, by TCP. With BGP, they also use it for a tunnel over UDP.
+	// Besides the ports for gossip and heartbeats, there may be a third one, FlowPort. Over TCP, the hosts use it to copy the state of
+	// forwarded connections to each other. With BGP, they also use it over UDP, for a tunnel.
 	if port := r.Config.VIP.FlowPort; port != 0 && len(r.Config.BGP.Peers) > 0 {
 		text += fmt.Sprintf(" and %d", port)
 	} else if port != 0 {
@@ -76,8 +77,8 @@ func (r *checker) describeHostPorts() string {
 	return text + " between the hosts"
 }
 
-// hostOpenings returns the firewall openings that let the edge hosts reach each other, and caches them. They include this host as a source,
-// so that the same command works on every host.
+// hostOpenings returns the firewall openings that let the edge hosts reach each other, and caches them. The list also admits this host's
+// own address, so that the user can run the same firewall command on every host.
 func (r *checker) hostOpenings(ctx context.Context) []firewall.Opening {
 	if r.openings != nil {
 		return r.openings

@@ -20,21 +20,22 @@ func (r *checker) checkForwarding(ctx context.Context) {
 		return
 	}
 	linesBefore := len(r.lines)
-	// An obstacle is a setting of this host that disturbs forwarding, together with its fix. This process checks the sysctls of connection
-	// tracking itself, and only warns about them. The obstacles that the VIP process reports are failures.
+	// An obstacle is a setting of this host that disturbs forwarding, together with its fix. First warn about the sysctls of connection
+	// tracking, which this process can read itself.
 	for _, o := range nat.SettingObstacles() {
 		r.warn(o.Fix, "%s", o.Message)
 	}
 	if serviceStatus == nil {
 		serviceStatus = new(vipclient.Services)
 	}
+	// The obstacles that the VIP process reports are failures.
 	for _, o := range serviceStatus.Obstacles {
 		r.fail(o.Fix, "%s", o.Message)
 	}
 	r.checkForwardChains(ctx)
 	r.checkBlockedPorts(ctx)
-	// OffLink is a Service address outside this host's subnets, with no setting that says how its traffic arrives. That matters only in a
-	// group of hosts with VIPs.
+	// OffLink is an address of a Service that lies outside this host's subnets. No setting says how its traffic arrives, so the address may
+	// end up on another host than the one to which the router sends it. That needs several hosts and at least one VIP.
 	if serviceStatus.OffLink != "" && len(r.Config.Gossip.Peers) > 0 && len(r.Config.VIP.All()) > 0 {
 		r.warn("if the router sends it to a VIP, write vip.routed: [{to: BLOCK, via: VIP}] on all hosts; "+
 			"if the router has its network on the link, give its pool an interface",
@@ -51,8 +52,8 @@ func (r *checker) checkForwarding(ctx context.Context) {
 		r.warn("let the nodes route the shared addresses to their owner, then write vip.snat: vip",
 			"%d connections have reached pods from an address of this host, so a failover would have cut them", serviceStatus.Unprotected)
 	}
-	// Report the health conditions of the services, unless the host has VIPs, in which case checkVIPs reports them. The made-up Status has
-	// RoutesOnly set, so that AllConditions leaves out the conditions about VIPs.
+	// On a host with VIPs, checkVIPs reports the health conditions of the services. Otherwise report them here. To get only those conditions,
+	// build a Status with RoutesOnly set, for which AllConditions leaves out the conditions about VIPs.
 	if !r.Config.UsesVIPs() {
 		r.reportVIPConditions(vipclient.Status{RoutesOnly: true, Services: serviceStatus}.AllConditions())
 	}
@@ -74,8 +75,8 @@ func (r *checker) checkForwardChains(ctx context.Context) {
 	unexplained := attempts(r.portTest.Inbound).failedFor(vipclient.InKernel)
 	dropByDefault := chains.DroppingByDefault(firewall.Forward)
 	var reportedChains firewall.Chains
-	// The VIP process notices when a firewall drops forwarded packets, but not which chain does it. Drops has an entry for each IP family in
-	// which that has happened. The family is written as 0.0.0.0 or ::.
+	// Along with the port test, the VIP process returns the drops of forwarded packets that it has noticed. There is one entry for each IP
+	// family, which is written as 0.0.0.0 or ::. The process cannot tell which chain has dropped the packets.
 	for _, drops := range r.portTest.Drops {
 		suspects := chains.Suspects(firewall.Forward, drops.Family) // the chains that may have dropped the packets
 		fix := suspects.AllowForwardingCommand()
@@ -90,7 +91,7 @@ func (r *checker) checkForwardChains(ctx context.Context) {
 		case len(dropped) > 0:
 			r.fail(fix, "%s: %s", dropped.describeFailure(), drops)
 			unexplained = unexplained.filter(func(a vipclient.Attempt) bool { return !slices.Contains(dropped, a) })
-		case drops.InARow == 0: // InARow counts the drops since a connection last got through, so forwarding works again.
+		case drops.InARow == 0: // InARow counts the drops since a connection last got through. 0 means that forwarding works again.
 			continue
 		case slices.ContainsFunc(dropByDefault, func(c firewall.Chain) bool { return c.AppliesTo(drops.Family) }):
 			r.fail(fix, "%s: the last %d packets, and %s drops forwarded packets by default", drops, drops.InARow, shortList(suspects))

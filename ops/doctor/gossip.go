@@ -114,7 +114,8 @@ func (r *checker) reportMembers(ctx context.Context, status gossip.Status) {
 		if m.Name != status.Host { // status.Host is the name of this host.
 			r.ok("%s (%s) is a member, with our key", m.Name, m.Address)
 		}
-		// A member's Meta lists the features of its release, as words. An empty Meta says nothing about the release.
+		// A member's Meta lists the features of its release as words, and KnowsPolicies is the word for EdgePolicies. An empty Meta says nothing
+		// about the release.
 		features := strings.Fields(string(m.Meta))
 		if len(m.Meta) > 0 && !slices.Contains(features, gossip.KnowsPolicies) {
 			r.warn("upgrade headgate on "+m.Name+", and restart headgate and headgate-vip there, before any object names a policy",
@@ -135,7 +136,7 @@ func (r *checker) reportUnreachableMember(fix, address, message string) {
 	if err == nil {
 		err = json.Unmarshal(text, &formerMembers)
 	}
-	// Any other error leaves it unknown whether the host has been a member, and counts as a failure.
+	// Warn only if it is certain that the host has never been a member. If the file is unreadable or damaged, report a failure.
 	hasNeverSeenAMember := errors.Is(err, fs.ErrNotExist)
 	notListed := err == nil && !slices.Contains(formerMembers, address)
 	if hasNeverSeenAMember || notListed {
@@ -187,8 +188,8 @@ func (r *checker) checkGossipPorts() {
 			free = append(free, p.at.String())
 		case errors.Is(err, unix.EADDRINUSE):
 			who := "another process"
-			// holderOf finds the process that has the port. Its callback tells whether that process is one of headgate's. Here it cannot be, because
-			// the VIP process is not running.
+			// holderOf finds the process that has the port, and asks isOwnProcess whether that process belongs to headgate. The answer is always no,
+			// because the VIP process is not running.
 			isOwnProcess := func(string) bool { return false }
 			if h := holderOf(p.at, sockets, isOwnProcess); h != nil && h.pid != 0 {
 				who = fmt.Sprintf("%s (PID %d)", h.name, h.pid)
@@ -207,7 +208,7 @@ func (r *checker) checkGossipPorts() {
 
 // resolvePeers returns the addresses of the configured hosts, except this host's own.
 func (r *checker) resolvePeers(ctx context.Context) (list []peer, unresolved map[string]error) {
-	local, _ := localAddresses() // after an error, this host is simply contacted like the others
+	local, _ := localAddresses() // After an error, local is empty, so this host's own address stays in the list.
 	unresolved = map[string]error{}
 	for _, name := range r.Config.Gossip.Peers {
 		host, port, err := gossip.PeerAddress(name, r.Config.Gossip.Listen.Port())

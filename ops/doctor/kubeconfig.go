@@ -27,8 +27,8 @@ func (r *checker) checkKubeconfig(ctx context.Context) {
 	// The kubeconfig names one API server. The daemon records the cluster's other API servers in serversFile, so that it can fail over to
 	// them.
 	serversFile := assemble.PathsOf(r.Config).APIServers
-	// This function also checks the kubeconfigs of additional clusters, which only supply endpoints. endpointsCluster is then the name of such
-	// a cluster, and each has its own file.
+	// endpointsCluster is set if the kubeconfig belongs to an additional cluster, which only supplies endpoints. Each such cluster has a
+	// separate list of API servers.
 	if r.endpointsCluster != "" {
 		serversFile = clusters.ServersFile(r.Config.StateDir, r.endpointsCluster)
 	}
@@ -47,7 +47,7 @@ func (r *checker) checkKubeconfig(ctx context.Context) {
 	}
 	r.checkCredentials(clientConfig)
 	r.area = "cluster" // The following lines go into that section of the report.
-	// WorkingServer returns the client configuration for an API server that responds.
+	// If the kubeconfig's API server does not respond, WorkingServer switches to one from serversFile that does.
 	working := kubewatch.WorkingServer(ctx, kubewatch.Config{ServersFile: serversFile}, clientConfig)
 	if working.Host != clientConfig.Host {
 		r.warn("repair that API server, or write another one into "+file,

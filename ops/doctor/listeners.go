@@ -32,8 +32,8 @@ func (r *checker) checkListeners(context.Context) {
 	for _, address := range addresses {
 		err := r.Host.Bind(address)
 		portOwner := holderOf(address, openSockets, r.isOwnProxy) // nil if none of openSockets has the port
-		// EACCES only means that this user may not bind a low port, which checkPrivilegedPorts reports. It does not tell whether the port is in
-		// use, so portOwner decides that.
+		// EADDRINUSE means that the port is in use. EACCES leaves that open: it only means that this user may not bind a low port, which
+		// checkPrivilegedPorts reports. So after EACCES, the port counts as free unless a process is known to have it.
 		switch {
 		case err == nil, errors.Is(err, unix.EACCES) && portOwner == nil:
 			free = append(free, address.String())
@@ -124,8 +124,8 @@ func ipv4BytesOrZero(a netip.Addr) [4]byte {
 	return [4]byte{}
 }
 
-// checkPrivilegedPorts checks that this user may bind nginx's low ports, because the daemon passes its privileges on to the nginx that it
-// starts. With proxy.mode external, systemd starts nginx instead, so this user's lack of privileges is only a warning.
+// checkPrivilegedPorts checks that this user may bind low ports, such as 80. That matters if the daemon starts nginx, because nginx then
+// inherits the daemon's privileges. With proxy.mode external, systemd starts nginx, so this user's lack of privileges is only a warning.
 func (r *checker) checkPrivilegedPorts(addresses []netip.AddrPort) {
 	firstUnprivileged := 1024
 	if text, err := os.ReadFile(r.path("/proc/sys/net/ipv4/ip_unprivileged_port_start")); err == nil {

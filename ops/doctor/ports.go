@@ -69,8 +69,8 @@ func (all attempts) describeFailure() string {
 		shortList(slices.Compact(hosts)), shortList(all.addresses()), strings.Join(slices.Compact(outcomes), ", "))
 }
 
-// checkPortsBetweenHosts has the VIP process run the port test, and reports the results. It leaves out the failures on this host's InKernel
-// ports, which checkForwarding later takes from r.portTest.
+// checkPortsBetweenHosts has the VIP process run the port test, and reports the results. Failures on this host's InKernel ports are the
+// exception. The later check checkForwarding reports those, so the results are saved in r.portTest.
 func (r *checker) checkPortsBetweenHosts(ctx context.Context) {
 	result, err := vipclient.CheckPorts(ctx, vipclient.PathsOf(r.Config))
 	r.portTest = result
@@ -96,8 +96,8 @@ func (r *checker) checkPortsBetweenHosts(ctx context.Context) {
 	for _, group := range succeeded.groupBy(func(a vipclient.Attempt) string { return a.From + " " + a.Host }) {
 		r.ok("%s has connected to %s at %s", group[0].From, group[0].Host, shortList(group.addresses()))
 	}
-	// List the attempts that a host has skipped. Their Outcome is the reason. An attempt with an empty From was not given to any host, and is
-	// left out.
+	// List the attempts that a host was asked to make, but has skipped. Their Outcome is the reason, such as "there was no time left". From is
+	// empty if no host has taken on the attempt.
 	skipped := all.filter(func(a vipclient.Attempt) bool { return !a.Tried() && a.From != "" })
 	for _, group := range skipped.groupBy(func(a vipclient.Attempt) string { return a.From + " " + string(a.Outcome) }) {
 		r.ok("not tried from %s: %s: %s", group[0].From, shortList(group.addresses()), group[0].Outcome)
@@ -130,7 +130,8 @@ func nothingListens(ctx context.Context, a vipclient.Attempt) bool {
 func (r *checker) reportInbound(ctx context.Context, all attempts) {
 	failed := all.failedFor(vipclient.BetweenHosts, vipclient.InProcess, vipclient.OwnListener)
 	withoutListener := failed.filter(func(a vipclient.Attempt) bool { return nothingListens(ctx, a) })
-	// Report the ports without a listener. OwnListener is left out, because nginx may be meant to listen only on the VIPs.
+	// Report the ports without a listener, except those on the host's own address (OwnListener). nginx may be meant to listen only on the
+	// VIPs.
 	if missing := withoutListener.failedFor(vipclient.BetweenHosts, vipclient.InProcess); len(missing) > 0 {
 		r.fail("headgate status says which process is missing", "%s: nothing listens there on this host", missing.describeFailure())
 	}
@@ -175,7 +176,7 @@ func (r *checker) reportDaemonPorts(ctx context.Context, all attempts) {
 	}
 	for _, listener := range vipclient.DaemonListeners(r.Config) {
 		tried := all.filter(func(a vipclient.Attempt) bool { return a.Use == listener.Use && a.Tried() })
-		// Prefer the attempts on the listener's exact address over those on other addresses with its port.
+		// A listener on a VIP is tested both there and on the host's own address. If it was tested on its exact address, only that result counts.
 		if exact := tried.filter(func(a vipclient.Attempt) bool { return a.Address == listener.Address }); len(exact) > 0 {
 			tried = exact
 		}

@@ -68,12 +68,12 @@ func (r *checker) checkProtection(ctx context.Context) {
 // protectionProblems returns the problems that make headgate reject requests, that leave an access check unenforced, or that leave a
 // Gateway without an address.
 func protectionProblems(result *compose.Result) (found []problem.Problem) {
-	// explained marks the objects that have a problem which says why their requests fail. The second loop adds no further problem for them.
+	// explained marks the objects for which a problem already says why their requests fail.
 	explained := map[problem.Object]bool{}
 	for _, p := range result.Problems {
-		// A Gateway gets no address if it asks for a MetalLB or Cilium pool that headgate does not have. The effect Refused means that the
-		// object's paths fail closed.
+		// A Gateway gets no address if it asks for a MetalLB or Cilium pool that headgate does not have.
 		withoutAddress := p.Reason == problem.AllocationFailed && p.Object.Kind == "Gateway"
+		// The effect Refused means that the object's paths fail closed.
 		if p.Effect == problem.Refused || p.Reason == problem.ProtectionNotInForce || withoutAddress {
 			found = append(found, p)
 		}
@@ -112,7 +112,7 @@ func (r *checker) buildFrom(
 	c := r.Config
 	var lastGoodObjects compose.PersistentState
 	var lastGoodSettings configmap.Kept
-	// If this command runs as root, read the files with the lesser permissions of the user who owns the state folder.
+	// If this command runs as root, AsOwner reads the files with the lesser permissions of the user who owns c.StateDir, its last argument.
 	err = account.AsOwner(func() error {
 		// An ordinary user may not be able to read these two files. The build then has no last good versions.
 		lastGoodObjects, _ = lastgood.Read(assemble.PathsOf(c).LastGood)
@@ -124,7 +124,7 @@ func (r *checker) buildFrom(
 			}
 		}
 		if err == nil {
-			objects = pluginfolder.Read(ctx, c.PluginDir, c.StateDir, objects)
+			objects = pluginfolder.Read(ctx, c.PluginDir, c.StateDir, objects) // adds the plugins to the objects
 		}
 		applied, openErr := manifeststore.Open(c.StateDir) // the manifests of `headgate apply`
 		if err == nil && openErr == nil {
@@ -136,14 +136,15 @@ func (r *checker) buildFrom(
 		return nil, defaults, err
 	}
 	r.objects = objects
-	// Merge the settings of ingress-nginx's ConfigMap into the configuration. nil leaves out the optional verification of the values.
+	// Merge the settings of ingress-nginx's ConfigMap into the configuration. The nil means that nginx is not asked to verify them.
 	c = configmap.Apply(c, objects, lastGoodSettings, nil).Config
 	builder := compose.New(routing.BuildOptions(c))
 	builder.Restore(lastGoodObjects)
 	result := builder.Build(objects, r.Host.Now())
-	// The daemon would have nginx validate new regular expressions. Here GuessRegexes estimates their validity, and the build is repeated with
-	// the result. That can take two rounds. If an expression is invalid, the next build falls back to the object's last good version, whose
-	// own expressions must then be checked too.
+	// The daemon would have nginx validate new regular expressions. Here GuessRegexes estimates their validity, and the build is repeated.
+	//
+	// A second round is needed if an expression is invalid. The object then falls back to its last good version, which may have other
+	// expressions.
 	for range 2 {
 		if len(result.UnvalidatedRegexes) > 0 {
 			builder.StoreRegexVerdicts(admission.GuessRegexes(result.UnvalidatedRegexes))

@@ -22,8 +22,6 @@ import (
 
 // This file holds the checks of the nginx installation for `headgate check` and `headgate doctor`. A check reports its result with r.ok,
 // r.warn or r.fail. The first argument of r.warn and r.fail is the suggested fix, and the other arguments format the message.
-//
-// In the proxy mode External, nginx runs as its own systemd unit, headgate-proxy. In managed mode, the daemon starts nginx itself.
 
 // debianPackages lists all Debian packages that the proxy needs.
 const debianPackages = "nginx libnginx-mod-http-lua lua-resty-core lua-resty-lrucache lua-cjson"
@@ -95,6 +93,7 @@ func (r *checker) warnOfDelayedHeaders(nginx nginxproc.Installation) {
 
 // reportBinaryChoice fails if the running nginx is not the selected binary. If several are installed, it explains which one is used.
 func (r *checker) reportBinaryChoice(nginx nginxproc.Installation) {
+	// In the mode External, nginx runs as its own systemd unit, headgate-proxy. In managed mode, the daemon starts nginx itself.
 	if pid := r.proxyPID(); pid != 0 && r.Config.Proxy.Mode == config.External {
 		// nginx sets its command line to "nginx: master process BINARY ARGUMENTS".
 		_, command, _ := strings.Cut(r.describeProcess(pid).commandLine, "master process ")
@@ -112,7 +111,7 @@ func (r *checker) reportBinaryChoice(nginx nginxproc.Installation) {
 	switch nginx.Reason {
 	case nginxproc.IsConfigured:
 		r.ok("%s is used and not %s: proxy.binary names it", nginx.Binary, others)
-	case nginxproc.IsCurrent: // The binary was chosen because it is already in use.
+	case nginxproc.IsCurrent: // The binary was chosen only because it is already in use. Others[0] comes first in the search order.
 		r.warn("write proxy.binary, with the one that you want, and systemctl restart headgate-proxy headgate",
 			"%s is used until this host boots, and %s from then on, which was installed meanwhile", nginx.Binary, nginx.Others[0])
 	case nginxproc.IsFirst: // The binary comes first in the search order.
@@ -157,7 +156,7 @@ func (r *checker) testNginxConf(ctx context.Context, nginx nginxproc.Installatio
 	testConfig.StateDir = dir + "/state"
 	testConfig.RuntimeDir = dir + "/run"
 	paths := assemble.PathsOf(testConfig)
-	// nginx may run as an unprivileged user, who is given only the folders ProxyDir and Temp below. So its PID file and log must go there.
+	// nginx may run as an unprivileged user, who can write only to paths.ProxyDir and paths.Temp. So put its PID file and its log there.
 	paths.PID = filepath.Join(paths.ProxyDir, "nginx.pid")
 	paths.ErrorLog = filepath.Join(paths.ProxyDir, "error.log")
 	processConfig := nginxproc.Config{Prefix: testConfig.RuntimeDir, Conf: paths.Conf, Binary: nginx.Binary, Output: paths.Output}
@@ -169,8 +168,8 @@ func (r *checker) testNginxConf(ctx context.Context, nginx nginxproc.Installatio
 		}
 		defer stopSharing()
 		processConfig.RunAs = nginxAccount.Credential()
-		// Prepare, below, must set up the folders as for an nginx that never runs as root, which is the mode External. In managed mode, it would
-		// create folders that the unprivileged user cannot enter.
+		// In managed mode, assemble.Prepare would create folders that the unprivileged user cannot enter. So switch to the mode External, in
+		// which nginx never runs as root.
 		testConfig.Proxy.Mode = config.External
 	}
 	// Prepare creates the folders, the default certificate and the Lua files that nginx needs. Its result says what nginx.conf must know about
@@ -215,7 +214,7 @@ func (r *checker) checkTestWorker(ctx context.Context, nginx nginxproc.Installat
 // checkTempFolders checks that the running nginx still owns its temporary folders. Running `nginx -t` as root changes their owner.
 func (r *checker) checkTempFolders() {
 	proxy, hasProxyAccount := account.Find(r.Host.Root, account.Proxy)
-	_, usesPackageAccounts := r.daemonAccount() // true only if root checks an installation with the package's accounts and units
+	_, usesPackageAccounts := r.daemonAccount() // true if this check runs as root, and headgate runs under the users of its package
 	if !usesPackageAccounts || !hasProxyAccount || r.proxyPID() == 0 {
 		return
 	}

@@ -154,29 +154,29 @@ func holderOf(address netip.AddrPort, all []ownedSocket, isHeadgate func(command
 			h = sock.holders[0]
 		}
 		h.ours = slices.ContainsFunc(sock.holders, func(h holder) bool { return isHeadgate(h.commandLine) })
-		if found == nil || found.ours { // Take the first match, and replace it only if it is headgate's own.
+		if found == nil || found.ours { // Keep the first match that does not belong to headgate.
 			found = &h
 		}
 	}
 	return found
 }
 
-// addressesConflict reports whether an existing socket prevents binding to an address. have is the address of the socket, and want is the
-// address to bind.
+// addressesConflict reports whether a socket that is bound to the address existing prevents binding to the address wanted.
 //
-// A socket on :: is assumed to cover IPv4 too, because /proc does not show whether it has the option IPV6_V6ONLY. nginx sets that option,
-// so its socket on [::]:80 wrongly matches 0.0.0.0:80. That does no harm, because headgate's own sockets are never reported as conflicts.
-func addressesConflict(want, have netip.AddrPort) bool {
-	if want.Port() != have.Port() {
+// A socket on :: covers IPv4 too, unless it has the option IPV6_V6ONLY. /proc does not show that option, so the function assumes that it is
+// off. This is wrong for nginx, whose socket on [::]:80 then matches 0.0.0.0:80. That does no harm, because headgate's own sockets are
+// never reported as conflicts.
+func addressesConflict(wanted, existing netip.AddrPort) bool {
+	if wanted.Port() != existing.Port() {
 		return false
 	}
-	wantIP := want.Addr().Unmap()
-	haveIP := have.Addr()
-	if wantIP.Is4() && haveIP.Is6() {
-		return haveIP.IsUnspecified() || haveIP.Unmap() == wantIP
+	wantedIP := wanted.Addr().Unmap()
+	existingIP := existing.Addr()
+	if wantedIP.Is4() && existingIP.Is6() {
+		return existingIP.IsUnspecified() || existingIP.Unmap() == wantedIP
 	}
-	if wantIP.Is4() != haveIP.Is4() {
+	if wantedIP.Is4() != existingIP.Is4() {
 		return false
 	}
-	return wantIP == haveIP || wantIP.IsUnspecified() || haveIP.IsUnspecified()
+	return wantedIP == existingIP || wantedIP.IsUnspecified() || existingIP.IsUnspecified()
 }

@@ -184,13 +184,14 @@ func (c vipCheck) checkFloatingIP(group config.VIPGroup, ip netip.Addr) {
 		c.fail("systemctl restart headgate-vip", "the VIP process was started before vip.hook was configured, so nothing assigns %s", ip)
 		return
 	}
-	// The assignment says how the hook has fared on the VIP's owner. Its State is "" if the VIP has no owner.
+	// The assignment says whether the hook on the VIP's owner has made the provider route the VIP there. Its State is "" if the VIP has no
+	// owner.
 	assignment, _ := c.status.Assignment(group.Name)
 	if assignment.State == floating.Assigned {
 		c.ok("%s is a floating IP: %s", ip, assignment)
 	} else if assignment.State != "" && assignment.State != floating.Failing {
-		// The hook is still running, or the owner has no hook or does not respond. A failing hook needs no line here, because reportVIPConditions
-		// has already reported it.
+		// The hook is still running, or the owner has no hook, or the owner does not respond. The state Failing is left out, because
+		// reportVIPConditions has already reported it.
 		c.warn("headgate vip status on "+assignment.Owner, "%s", assignment)
 	}
 }
@@ -229,7 +230,7 @@ func (c vipCheck) checkBGPGroup(group config.VIPGroup) {
 		switch {
 		case !v.Mode.BGP():
 			c.fail("systemctl restart headgate-vip", "the VIP process still announces %s by ARP or NDP", group.Name)
-		case len(hosts) > 0 && !v.LacksBGPSession: // The flag is set if this host has no established session over which to announce the VIP.
+		case len(hosts) > 0 && !v.LacksBGPSession: // Some host announces the VIP, and this host has a BGP session over which it could too.
 			c.ok("%s is announced by BGP from %s", group.Name, strings.Join(hosts, ", "))
 		}
 	}
@@ -242,15 +243,15 @@ func (c vipCheck) keptForOpenConnections(ip netip.Addr) (until time.Time, isKept
 		return until, false
 	}
 	for _, f := range c.status.Flows { // an entry for each VIP whose connections are being kept after a move
-		if f.VIP == ip.String() && f.Role == drain.Keeping.String() {
+		if f.VIP == ip.String() && f.Role == drain.Keeping.String() { // Keeping is the role of the VIP's previous owner.
 			return f.Until, true
 		}
 	}
 	return until, false
 }
 
-// checkHolder finds the machine that really has a VIP on an interface, and checks that this is the VIP's owner. A VIP that is only kept
-// here for open connections does not count, so its holder is looked for on the network.
+// checkHolder finds the machine that really has a VIP on an interface, and checks that this is the VIP's owner. If this host only keeps the
+// VIP for open connections, another machine should have it, so checkHolder probes the network.
 func (c vipCheck) checkHolder(ctx context.Context, group config.VIPGroup, vipPrefix netip.Prefix, link *net.Interface) {
 	ip := vipPrefix.Addr()
 	until, isKept := c.keptForOpenConnections(ip)

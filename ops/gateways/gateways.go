@@ -196,8 +196,8 @@ func Of(result *compose.Result, q Query) List {
 
 // finishGateway adjusts a Gateway's state to that of its listeners, and sorts and truncates its routes. A maxRoutes of 0 keeps all routes.
 func finishGateway(g *Gateway, maxRoutes int) {
-	// The condition Programmed is false if a Gateway cannot get a new address, which makes it NotServing. But its listeners may still serve on
-	// the previous address.
+	// A Gateway that cannot get a newly requested address has Programmed=False, and so starts out as NotServing. If a listener still serves on
+	// the previous address, the Gateway is only Degraded.
 	anyListenerServes := slices.ContainsFunc(g.Listeners, func(listener Listener) bool { return listener.State != NotServing })
 	if g.State == NotServing && anyListenerServes {
 		g.State = Degraded
@@ -277,13 +277,13 @@ func (builder listBuilder) addRoute(kind string, s *gatewayapi.Status[gatewayv1.
 		}
 	}
 	problems := assemble.ProblemsOf(builder.problems, kind, s.Namespace, s.Name)
-	// A route can have an error that its conditions do not show, for example that an older route gets all its connections. Find the first
-	// error that may be of this sort. Errors in parentRefs are not, because the conditions always show them.
+	// The conditions do not show every error of a route. For example, they do not show that an older route gets all its connections. So also
+	// find the route's first error among the problems. Skip the errors in parentRefs, which the conditions always show.
 	otherErrorIndex := slices.IndexFunc(problems, func(p admin.Problem) bool {
 		return !p.Warning && !strings.HasPrefix(p.Field, "spec.parentRefs[")
 	})
 	for g := range conditions {
-		const noRequiredCondition = "" // The route's listeners decide below whether it is served at all.
+		const noRequiredCondition = "" // No condition makes a route NotServing. Only the lack of a serving listener does, below.
 		r := Route{Kind: kind, Name: s.String(), Origin: s.Origin, Verdict: summarizeConditions(conditions[g], noRequiredCondition)}
 		hasServingListener := false
 		// The route may be attached to listeners of several Gateways. Take those of this Gateway.
@@ -291,7 +291,7 @@ func (builder listBuilder) addRoute(kind string, s *gatewayapi.Status[gatewayv1.
 			if builder.gatewayByListener[id] != g {
 				continue
 			}
-			_, listenerName := id.Owner()
+			_, listenerName := id.Owner() // The first result is the Gateway or ListenerSet that defines the listener.
 			r.Listeners = append(r.Listeners, listenerName)
 			if !builder.notServing[id] {
 				hasServingListener = true

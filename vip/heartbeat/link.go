@@ -107,14 +107,14 @@ func (d *Detector) serveLink(ctx context.Context, l *link, interfaceEvents <-cha
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var running sync.WaitGroup
-	// Enable sending and start receiving. When the interface goes away, the lines after waitUntilReplaced undo both. withMonitor runs its
-	// argument while holding d.mu.
+	// Enable sending, which l.mac signals to sendLink, and start receiving. withMonitor runs its argument while holding d.mu.
 	d.withMonitor(func(time.Time) {
 		l.mac = iface.HardwareAddr
 		l.conn = raw
 	})
 	running.Go(func() { d.receiveLink(ctx, l, raw) })
 	err = d.waitUntilReplaced(ctx, iface, interfaceEvents)
+	// The interface has changed, or ctx has ended. Stop sending and receiving.
 	d.withMonitor(func(time.Time) { l.mac = nil })
 	cancel()
 	closeErr := conn.Close()
@@ -166,8 +166,8 @@ func (d *Detector) receiveLink(ctx context.Context, l *link, conn rawio.Conn) {
 	for ctx.Err() == nil {
 		n, err := conn.Read(buffer)
 		if err != nil {
-			// There are two causes. If the link is down (ENETDOWN, see packet(7)), the socket works again once the link is up, so retry after a
-			// quarter of the heartbeat interval. If the socket was closed because ctx has ended, Sleep returns false.
+			// If the link is down (ENETDOWN, see packet(7)), the socket works again once the link is up. So retry after a quarter of the heartbeat
+			// interval (challengesPerInterval is 4). If the socket was closed because ctx has ended, Sleep returns false.
 			if !retry.Sleep(ctx, d.cfg.Interval/challengesPerInterval) {
 				return
 			}
@@ -178,7 +178,7 @@ func (d *Detector) receiveLink(ctx context.Context, l *link, conn rawio.Conn) {
 		}
 		senderMAC := net.HardwareAddr(buffer[macBytes : 2*macBytes]) // the source address follows the destination address
 		payload := buffer[ethernetHeaderBytes:n]
-		d.receive(channelName, overLink, payload, senderMAC, reply) // overLink rejects a packet that was signed for TCP or UDP
+		d.receive(channelName, overLink, payload, senderMAC, reply) // With overLink, receive rejects a packet signed for TCP or UDP.
 	}
 }
 

@@ -72,9 +72,10 @@ func (c monitorConfig) quietLeadTime() time.Duration {
 	return min(c.interval, c.memberTimeout()/3)
 }
 
-// stallThreshold is how late a tick must be to count as a stall of this process, for example because its virtual machine was paused. A
-// shorter delay is ignored. The threshold is at most quietLeadTime. Otherwise an ignored delay could skip the whole time between Quiet and
-// Silent, and a member would be declared Silent without having been challenged.
+// stallThreshold is how late a tick must be to count as a stall of this process, for example because its virtual machine was paused.
+//
+// The threshold must not exceed quietLeadTime, the time in which an overdue member is challenged. Otherwise this process could miss all of
+// that time without noticing a stall, and would declare the member Silent without having challenged it.
 func (c monitorConfig) stallThreshold() time.Duration {
 	return min(c.interval*3/4, c.quietLeadTime())
 }
@@ -102,7 +103,7 @@ type member struct {
 	challengeSent time.Time
 
 	sessionClosed  bool      // the process closed a TCP session, and has not proved to be alive since
-	crashSuspected bool      // a crash is suspected, because reconnecting has failed too
+	crashSuspected bool      // the session was closed, and a new connection was then refused
 	suspicion      string    // the reason for the suspicion
 	crashDeadline  time.Time // when the suspected crash will be reported
 
@@ -433,7 +434,7 @@ func (m *monitor) checkTimeouts(now time.Time, peer *member) {
 		return
 	case memberIdle > m.quietThreshold():
 		m.challenge(now, peer) // its heartbeats may only be late
-		// Quiet is due quietLeadTime before Silent, so the grace period for Quiet also ends that much earlier.
+		// After a start or a stall, Silent is held back until graceUntil. Quiet is an early warning, so it may come quietLeadTime sooner.
 		quietGraceUntil := m.graceUntil.Add(-m.quietLeadTime())
 		if !peer.quietReported && !now.Before(quietGraceUntil) {
 			peer.quietReported = true
@@ -478,8 +479,8 @@ func (m *monitor) checkChannel(now time.Time, peer *member, ch *channelState, me
 // udpSuffices reports whether most TCP heartbeats to a member can be skipped, because the group is large and the member's UDP
 // heartbeats arrive. TCP heartbeats are most of the work in a large group.
 //
-// UDP may work in only one direction, so that the member now hears nothing from this host. That is safe: before the member declares
-// this host Silent, it sends a challenge over TCP too, and this host responds there.
+// It is possible that UDP works only from the member to this host, so that the member misses this host's heartbeats. That is safe: before
+// the member declares this host Silent, it sends a challenge over TCP too, and this host responds there.
 func (m *monitor) udpSuffices(now time.Time, host string) bool {
 	peer := m.members[host]
 	return len(m.members) >= largeGroupSize && peer != nil && now.Sub(peer.channels[UDP].LastReceived) < m.quietThreshold()

@@ -23,8 +23,8 @@ func (d *Detector) seal(message outgoing, over channel) []byte {
 	})
 }
 
-// keepaliveIntervals applies to a TCP session that need not carry every heartbeat. Such a session still gets one heartbeat in this many
-// intervals. The number must stay well below idleMisses (20), the number of silent intervals after which the other side closes a session.
+// keepaliveIntervals makes every TCP session get at least every fifth heartbeat, so that the session stays open. The number must stay well
+// below idleMisses (20), the number of silent intervals after which the other side closes a session.
 const keepaliveIntervals = 5
 
 // sendHeartbeats runs once per interval, and also closes sessions that have been idle for too long. The caller holds d.mu.
@@ -51,9 +51,9 @@ func (d *Detector) sessionNeedsHeartbeat(s *session, now time.Time) bool {
 	return !d.isSpare(s) && !d.monitor.udpSuffices(now, s.host)
 }
 
-// isSpare reports whether s is the redundant one of two sessions with a member. Two hosts dial each other, and both prefer the session that
-// was dialed by the host whose name sorts first. Because both then send on the same connection, TCP acknowledgements travel with the
-// heartbeats, and need no packets of their own.
+// isSpare reports whether s is the redundant one of two sessions with a member. For example, edge1 and edge2 dial each other, and so have
+// two sessions. Both prefer the session that edge1 has dialed, because that name sorts first. They then send on the same connection, so TCP
+// acknowledgements travel with the heartbeats, and need no packets of their own.
 func (d *Detector) isSpare(s *session) bool {
 	thisHostSortsFirst := d.cfg.Host < s.host
 	isPreferred := s.dialed == thisHostSortsFirst // s.dialed means that this host has opened the session
@@ -83,7 +83,7 @@ func (d *Detector) sendDatagrams(message outgoing) {
 		d.sendLink(link, message)
 	}
 	sealed := d.seal(message, overUDP)
-	for _, peer := range d.dialLoops { // one entry per member
+	for _, peer := range d.dialLoops { // Each member has a dial loop, which also holds the member's address.
 		_ = d.rawUDP.SendTo(sealed, peer.address) // a failed send counts as a lost packet
 	}
 }

@@ -51,7 +51,7 @@ func (c Config) idleTimeout() time.Duration { return max(idleMisses*c.Interval, 
 type dialLoop struct {
 	address   netip.AddrPort
 	stop      context.CancelFunc
-	redialNow chan struct{} // signalled when the member closes the other session, which the member had dialed
+	redialNow chan struct{} // ends the wait before the next dial; signalled when the member closes a session that this host had accepted
 }
 
 type session struct {
@@ -62,7 +62,7 @@ type session struct {
 	host        string       // the member's name; empty for an accepted connection until its handshake is done
 	incarnation uint64       // the random ID of the member's process
 	dialed      bool         // this host opened the connection
-	idleNanos   atomic.Int64 // the time since the last packet, counted in whole heartbeat intervals
+	idleNanos   atomic.Int64 // the time since the last packet; each heartbeat round adds one interval
 }
 
 // newSession wraps a TCP connection. On error, it closes the connection.
@@ -238,9 +238,11 @@ func (d *Detector) acceptSessions(ctx context.Context, running *sync.WaitGroup) 
 		select {
 		case slots <- struct{}{}:
 			running.Go(func() { d.serveSession(ctx, s, func() { <-slots }) })
-		default: // too many handshakes are in progress, so greet with a dummy nonce and close
-			_ = d.greet(s, [nonceBytes]byte{}) // without a greeting, the dialer would suspect a crash
-			_ = conn.Close()                   // not logged, so that a flood cannot fill the log
+		default:
+			// Too many handshakes are in progress. Greet with a dummy nonce before closing.
+			// If the connection closed without a greeting, the dialer would suspect a crash.
+			_ = d.greet(s, [nonceBytes]byte{})
+			_ = conn.Close() // not logged, so that a flood cannot fill the log
 		}
 	}
 }

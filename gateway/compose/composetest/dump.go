@@ -34,8 +34,8 @@ func Dump(r *compose.Result) []byte {
 		fmt.Fprintf(&w, "stream %s %s %q of %s/%s upstream=%q sources=%v\n",
 			s.Transport, s.Address, s.ServerName, s.Namespace, s.Name, s.Upstream, s.Sources)
 		if s.Listener != "" { // The stream belongs to a Gateway listener.
-			// "kernel" is false if the stream process must serve the port. "names" lists all hostnames of a TLS route, and ServerName above is the
-			// first of them.
+			// KernelCanForward is false if the stream process must serve the port. ServerNames lists all hostnames of a TLS route, of which the line
+			// above shows only the first.
 			fmt.Fprintf(&w, "  on %s kernel=%t names=%v certificates=%v\n", s.Listener, s.KernelCanForward(), s.ServerNames, s.Certificates)
 		}
 		for _, b := range s.Backends { // "proxy" is the version of the PROXY protocol.
@@ -48,7 +48,7 @@ func Dump(r *compose.Result) []byte {
 	for _, s := range r.Model.HostTLS.Servers { // nginx server blocks with their own ciphers or client CAs; "ca" counts the PEM blocks
 		fmt.Fprintf(&w, "tls server %s ca=%d depth=%d ciphers=%+v\n", s.ID, strings.Count(s.CA, "BEGIN"), s.Depth, s.Ciphers)
 	}
-	for _, h := range r.Model.HostTLS.Hosts {
+	for _, h := range r.Model.HostTLS.Hosts { // the server block of each host, and the CA that must have issued its client certificates
 		fmt.Fprintf(&w, "tls host %s server=%q authority=%q\n", h.Name, h.Server, h.Authority)
 	}
 	for _, f := range r.Model.FastCGI {
@@ -176,7 +176,7 @@ func dumpProxySettings(w io.Writer, r *model.Route) {
 	if r.CookiePath != "" {
 		fmt.Fprintf(w, " cookiePath=%q", r.CookiePath)
 	}
-	if r.PeerHost != "" {
+	if r.PeerHost != "" { // the Host header for the backend
 		fmt.Fprintf(w, " peerHost=%q", r.PeerHost)
 	}
 	if r.Trace != nil {
@@ -185,11 +185,11 @@ func dumpProxySettings(w io.Writer, r *model.Route) {
 	if r.NoAccessLog {
 		fmt.Fprint(w, " noLog")
 	}
-	if r.Clients != "" {
+	if r.Clients != "" { // the ID of the IP allow-list
 		fmt.Fprintf(w, " clients=%s", r.Clients)
 	}
-	// The profile holds the route's remaining nginx settings. Clear the fields that other parts of the dump already show: the body class, and
-	// two flags that only say whether the route has filters.
+	// The profile holds the route's remaining nginx settings. Clear the fields that add nothing to the dump: the body class is printed
+	// already, and Steps and Filters follow from the route's list of filters.
 	profile := r.Profile
 	profile.BodyClass = ""
 	profile.Steps = false

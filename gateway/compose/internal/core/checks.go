@@ -50,8 +50,8 @@ func (st *State) hasOnlyBans(v *versions.Version) bool {
 			return false
 		}
 	}
-	// AccessFingerprint covers all checks except the IP list: it is their fingerprints, concatenated. If it equals that of the common checks,
-	// the object has added at most an IP deny-list.
+	// v.AccessFingerprint is the concatenation of the fingerprints of all checks except the IP list. common.ChecksFingerprint is the same for
+	// the common checks. If the two are equal, the object has added at most an IP deny-list.
 	if v.AccessFingerprint == common.ChecksFingerprint {
 		return true
 	}
@@ -73,8 +73,9 @@ func fingerprintChecks(checks, failClosedReason string, ipList *model.IPAllowLis
 	return HashOfTexts(checks, failClosedReason, ipListID)
 }
 
-// ChecksOfPath returns the fingerprint of all checks of one path of the object e. Policies are identified by their full names, so they
-// compare as equal across namespaces and kinds of objects.
+// ChecksOfPath returns the fingerprint of all checks of one path of the object e: those of its policies, followed by the others. The first
+// part identifies policies by their full names. So two paths with the same policy have the same first part, even in different namespaces or
+// kinds of objects.
 func (st *State) ChecksOfPath(e *Entry, p *claim.Path) string {
 	return p.Filters.AttachedPolicies().AccessFingerprint + st.checksWithoutPolicies(e, p)
 }
@@ -84,8 +85,10 @@ func (st *State) ChecksOfPath(e *Entry, p *claim.Path) string {
 func (st *State) checksWithoutPolicies(e *Entry, p *claim.Path) string {
 	isIngress := !e.Served.DependsOnOtherObjects // Only Gateway API routes have this flag, because they depend on their Gateway.
 	if isIngress {
-		// e.AccessFingerprint is the result of ChecksOfObject. A path has these checks unless it is exempt from all of them, for example because
-		// the only check is a login, which the path skips. e.AllowedClients is the IP list in effect for the whole Ingress.
+		// The checks of the Ingress (e.AccessFingerprint, the result of ChecksOfObject) count for this path in three cases:
+		//   - The path cannot be served as it is written.
+		//   - At least one of the checks applies to the path. None does if, for example, the only check is a login that the path skips.
+		//   - An IP list is in effect for the whole Ingress.
 		if p.UnservableReason != "" || e.Served.ProtectsItself(p) || e.AllowedClients != nil {
 			return e.AccessFingerprint
 		}
@@ -108,7 +111,7 @@ func (st *State) OldGatewayProtectedMorePaths(r *model.Route) bool {
 	if r.Match.Path.Type != model.PathPrefix {
 		return false
 	}
-	if protection.StrengthOf(r.Checks) <= claim.Limits { // The route has no check, or only rate limits.
+	if protection.StrengthOf(r.Checks) <= claim.Limits { // The route has no check that is stronger than a rate limit.
 		return false
 	}
 	e := st.Inputs.Entries[versions.KeyOfSource(r.Source)]
@@ -165,13 +168,14 @@ type TrustedHeader struct {
 // SetTrustedHeaders records which identity headers an object sends to which Services, replacing its previous
 // entries in Inputs.TrustedHeaders.
 func (in *Inputs) SetTrustedHeaders(e *Entry, headers map[TrustedHeader]struct{}) {
-	for t := range headers { // in.TrustedHeaders counts, for each Service and header, the objects that send it.
+	// in.TrustedHeaders counts, for each Service and header, the objects that send it. First add the object's new headers.
+	for t := range headers {
 		if in.TrustedHeaders[t.Service] == nil {
 			collection.Store(&in.TrustedHeaders, t.Service, map[IdentityHeader]int{})
 		}
 		in.TrustedHeaders[t.Service][t.IdentityHeader]++
-		// The routes that were built from this Service's trusted headers must be built again. They have registered a dependency on KeyOfTrust, a
-		// made-up Service key, so marking that key as dirty rebuilds exactly those routes.
+		// Rebuild the routes that depend on this Service's trusted headers. Dependencies are tracked by Service key, so those routes have
+		// registered a made-up Service key, which KeyOfTrust returns.
 		in.DirtyServices[KeyOfTrust(t.Service)] = struct{}{}
 	}
 	// Subtract the object's previous headers.

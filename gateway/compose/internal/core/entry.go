@@ -29,9 +29,10 @@ type Entry struct {
 	// Served is the version that gets requests: either Parsed or the last good version, with its policies attached. It is nil if Ours is
 	// false.
 	Served *versions.Version
-	// Newest is the newest version, with its policies attached. Usually it is the same version as Parsed. They differ if the object comes from
-	// a manifest file whose latest edit could be read only in part: Parsed is then the last readable version, and Newest has the readable
-	// parts of the edit. The access control of Newest counts even if that version is too broken to be served.
+	// Newest is the newest version, with its policies attached. Its access control counts even if it is too broken to be served.
+	//
+	// Usually Newest is the same version as Parsed. The exception is an edit that leaves a manifest file only partly readable. Parsed is then
+	// the object before the edit, and Newest has the readable parts of the edit.
 	Newest *versions.Version
 	// Policies are the keys of the policies that Served and Newest reference.
 	Policies []snapshot.Key
@@ -66,10 +67,10 @@ func (e *Entry) ReapplyQuota() {
 	}
 }
 
-// Outcome says what is served while the newest version of an Ingress is invalid.
+// Outcome says what is served for an Ingress whose current version (Parsed) is invalid.
 func (e *Entry) Outcome() problem.Outcome {
 	switch {
-	case e.Served.Meta != e.Parsed.Meta: // Each version has its own Meta pointer, so an older version is served.
+	case e.Served.Meta != e.Parsed.Meta: // Each version has its own Meta, so different pointers mean that an older version is served.
 		return problem.LastGoodServed
 	case e.Served.Canary != nil: // An invalid canary Ingress gets no share of the requests.
 		return problem.CanaryUnused

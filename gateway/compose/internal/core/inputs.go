@@ -15,9 +15,6 @@ import (
 
 // Inputs holds the newest snapshot of the Kubernetes objects, indexes into it, and the "dirty" sets that say what must be rebuilt. For
 // example, editing an Ingress for shop.example.com puts that host into DirtyHosts, so that unrelated hosts need no rebuild.
-//
-// An Entry holds several versions of one object. Parsed is the version in the snapshot. Served is the version in effect: usually Parsed,
-// but the last good version while Parsed is invalid.
 type Inputs struct {
 	LastSnapshot   *snapshot.Snapshot   // the snapshot that was read most recently
 	Entries        map[claim.Key]*Entry // the Ingresses, routes, Gateways and load balancers
@@ -73,12 +70,12 @@ type Inputs struct {
 }
 
 // TakeObjectsChanged reports whether anything has changed besides endpoints and the addresses of DNS names. Call it once per build, before
-// the stages of the build empty the dirty sets. No stage resets entryRemoved, so this function does.
+// the stages of the build empty the dirty sets.
 func (in *Inputs) TakeObjectsChanged() bool {
 	marked := len(in.DirtyEntries) + len(in.DirtyHosts) + len(in.DirtyWildcards) + len(in.DirtyRoutes) +
 		len(in.DirtyServices) + len(in.DirtySecrets) + len(in.DirtyPolicies)
 	changed := marked > 0 || in.DirtyStreams || in.entryRemoved
-	in.entryRemoved = false
+	in.entryRemoved = false // Unlike the dirty sets, this flag is not reset by any stage.
 	return changed
 }
 
@@ -122,7 +119,7 @@ func (in *Inputs) MarkAliasesDirty() {
 	}
 }
 
-// hostIndexFor returns the index by host that a served entry belongs in.
+// hostIndexFor returns the index by host that an entry belongs in. That depends on e.Served, the version of the object that gets requests.
 func (in *Inputs) hostIndexFor(e *Entry) map[model.HostKey][]*Entry {
 	if e.Served.Canary != nil {
 		return in.CanariesByHost
@@ -153,7 +150,8 @@ func (in *Inputs) Forget(e *Entry) {
 
 // UpdateVersionIndexes updates ServingLastGood and WithRegexes after the served version of an object has been chosen.
 func (in *Inputs) UpdateVersionIndexes(e *Entry) {
-	// AsWritten returns the version as it was before its policies were attached.
+	// e.Parsed is the version in the snapshot. While that is invalid, e.Served is the last good version. AsWritten returns e.Served as it was
+	// before its policies were attached, so that the two pointers can be compared.
 	servesLastGood := e.Served != nil && e.Served.AsWritten() != e.Parsed
 	collection.Mark(in.ServingLastGood, e, servesLastGood) // adds e to the set if the condition is true, and otherwise removes it
 	lastGoodHasRegexes := servesLastGood && e.Served.HasRegexes()
@@ -209,7 +207,7 @@ func (in *Inputs) AddToIndexes(e *Entry) {
 
 // RemoveFromIndexes undoes AddToIndexes, and marks the hosts that the object leaves.
 func (in *Inputs) RemoveFromIndexes(e *Entry) {
-	if _, linked := in.WithStreams[e]; linked {
+	if _, hasStreams := in.WithStreams[e]; hasStreams {
 		delete(in.WithStreams, e)
 		in.DirtyStreams = true
 	}
@@ -242,8 +240,8 @@ func (in *Inputs) UpdateProviders(providers []*snapshot.Provider) {
 	keyOf := func(p *snapshot.Provider) snapshot.Key { return KeyOfProvider(p.ID) }
 	snapshot.EachChange(in.LastSnapshot.Providers, providers, keyOf, func(key snapshot.Key, _, p *snapshot.Provider) {
 		collection.PutOrDelete(in.Providers, key.Name, p) // key.Name is the provider's ID, and p is nil if the provider is gone.
-		// The policies that use this provider have registered a dependency on KeyOfProvider, a made-up Service key. So marking that key as a
-		// dirty Service rebuilds those policies.
+		// Rebuild the policies that use this provider. Dependencies are tracked by Service key, so those policies have registered a made-up
+		// Service key, which KeyOfProvider returns.
 		in.DirtyServices[key] = struct{}{}
 	})
 }

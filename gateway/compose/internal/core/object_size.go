@@ -69,7 +69,8 @@ func HostSize(v *versions.Version, host *claim.Host) memorySize {
 	if host.Fallback != nil { // the default backend
 		size.WhenServed += int64(host.Fallback.Filters.Bytes)
 	}
-	// UnmatchedFilters are for the requests that match no path. They are only sent to the proxy if one of them can respond without a backend.
+	// UnmatchedFilters are for the requests that match no path. Such a request has no backend, so these filters are only sent to the proxy if
+	// one of them can respond by itself, as a redirect does.
 	if v.UnmatchedFilters != nil && RespondingFilters(v.UnmatchedFilters.List) != nil {
 		size.WhenServed += int64(v.UnmatchedFilters.Bytes)
 	}
@@ -145,9 +146,9 @@ func RespondingFilters(list []model.Filter) (filters []model.Filter) {
 	if f, found := model.FilterOf[redirect.Filter](list); found {
 		filters = append(filters, f)
 	}
-	// Include the snippet if it responds to some requests itself, or rewrites their path. f is a copy, so it can be adapted to the route for
-	// unmatched requests, which matches every path and has no backend.
+	// Include the snippet if it responds to some requests itself, or rewrites their path. If the list has no snippet, f is the zero value.
 	if f, _ := model.FilterOf[snippet.Filter](list); f.AffectsRouting {
+		// Adapt f, which is a copy, to the route for unmatched requests. That route matches every path, and has no backend.
 		f.Path = "/"
 		f.PathType = model.PathPrefix
 		f.NoBackend = true
@@ -156,7 +157,7 @@ func RespondingFilters(list []model.Filter) (filters []model.Filter) {
 	return filters
 }
 
-// AliasAllowance is the extra memory that an Ingress is charged for each alias. An alias copies the whole host, including the paths of
-// other Ingresses, but the size of an object must not depend on other objects. So the Ingress is charged this fixed amount for those paths,
-// and they may not take more. It is enough for about a hundred paths.
+// AliasAllowance is the extra memory that an Ingress is charged for each alias. An alias copies the whole host, including the paths that
+// other Ingresses have on it. The size of an object must not depend on other objects, so the charge for those paths is fixed. It covers
+// about a hundred paths. If the other Ingresses have more, the alias is rejected.
 const AliasAllowance = 64 << 10

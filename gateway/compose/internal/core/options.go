@@ -16,15 +16,14 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Options are the parts of the administrator's configuration that affect how Kubernetes objects are translated into the model.
-// The model holds the hosts, routes and upstreams that the gateway serves. An edge host is a machine that runs headgate, and a VIP is
-// a virtual IP address that the edge hosts share. A profile is a set of proxy settings that becomes one location in nginx.conf.
+// Options are the parts of the administrator's configuration that affect how Kubernetes objects are translated into the model. The model
+// holds the hosts, routes and upstreams that the gateway serves.
 type Options struct {
 	// Sources read the kinds of objects to serve, such as Ingresses and Gateway API routes.
 	Sources []claim.Source `json:"Sources"`
 	// AllowLoopback accepts loopback addresses as upstream addresses.
 	AllowLoopback bool `json:"AllowLoopback"`
-	// Deny lists further networks that are refused as upstream addresses. Allow lists exceptions (see reach.Config).
+	// Deny lists networks that are refused as upstream addresses, in addition to the built-in ones. Allow lists exceptions.
 	Deny  []netip.Prefix `json:"Deny"`
 	Allow []netip.Prefix `json:"Allow"`
 	// The addresses of this host, of the Kubernetes API servers and of the VIPs are refused as upstream addresses.
@@ -39,8 +38,9 @@ type Options struct {
 	EdgeAddresses   []netip.Addr `json:"EdgeAddresses"`
 	PublicAddresses []netip.Addr `json:"PublicAddresses"`
 	GatewayPorts    []uint16     `json:"GatewayPorts"`
-	// Settings are copied into the model, with two exceptions: DefaultCertificate becomes "" if its Secret does not exist, and
-	// DefaultProfile.BodyClass, the size class of the request body limit, is derived from DefaultMaxBodyBytes.
+	// Settings are copied into the model, with two exceptions:
+	//   - DefaultCertificate becomes "" if its Secret does not exist.
+	//   - DefaultProfile.BodyClass, the size class of the request body limit, is derived from DefaultMaxBodyBytes.
 	Settings model.Settings `json:"Settings"`
 	// AllowedResponseHeaders are the headers that objects may set from ConfigMaps.
 	AllowedResponseHeaders []string `json:"AllowedResponseHeaders"`
@@ -52,10 +52,10 @@ type Options struct {
 	RequireReferenceGrants bool `json:"RequireReferenceGrants,omitzero"`
 	// Policies are the EdgePolicies that headgate.yaml attaches. Each entry selects the Ingresses and routes to which its policy applies.
 	Policies []edgepolicy.Default `json:"Policies,omitempty"`
-	// ClassPolicies lists additional policies for the Ingresses of each class, by class name (claim.Claim.ListedClass).
+	// ClassPolicies lists additional policies for the Ingresses of a class. The key is the name of a class from the setting ingressClasses.
 	ClassPolicies map[string][]edgepolicy.Default `json:"ClassPolicies,omitempty"`
-	// MigrationMappings support a migration from another gateway product. Where an object refers to that product's access control, which
-	// headgate cannot enforce, a mapping names the policy that applies instead.
+	// MigrationMappings support a migration from another gateway product, whose access control headgate cannot enforce. For example, a mapping
+	// can say that the policy shop/login applies wherever an object refers to a certain Traefik Middleware.
 	MigrationMappings foreign.Mappings `json:"Mappings,omitzero"`
 	// ExclusiveAddresses reserves HTTP and TLS on an address for the listed Gateways, even while those Gateways do not exist.
 	ExclusiveAddresses map[netip.Addr][]snapshot.Key `json:"ExclusiveAddresses,omitempty"`
@@ -84,14 +84,14 @@ type Options struct {
 	ACME               claim.ACME `json:"ACME,omitzero"`
 	// Dashboard says how the daemon's own dashboard is published.
 	Dashboard Dashboard `json:"Dashboard"`
-	// DefaultReachMode says how pods are reached if their Service has no annotation for that. For example, it can allow
-	// only pod IPs or NodePorts.
+	// DefaultReachMode says where the requests for a Service go, for example to pod IPs or to the NodePort. An annotation of the Service
+	// overrides it.
 	DefaultReachMode model.ReachMode `json:"Reach"`
-	// ReconnectTimeout is a short connect timeout, after which the proxy gives up on a connection and opens a new one. That helps if a
-	// NodePort has sent the first connection to a dead pod. It applies only to the upstreams for which the daemon chooses between pod IPs and
-	// NodePorts by probing.
+	// ReconnectTimeout is a short connect timeout, after which the proxy opens a new connection. That helps if a NodePort has sent the first
+	// connection to a dead pod. The timeout is used only where the daemon probes an upstream to choose between pod IPs and NodePorts.
 	ReconnectTimeout time.Duration `json:"Reconnect"`
-	// ProfileName returns the name of a profile in nginx.conf. If nginx rejects a location, that name identifies the faulty profile.
+	// ProfileName returns the name of the location in nginx.conf that implements a profile, which is a set of proxy settings. If nginx rejects
+	// a location, that name identifies the faulty profile.
 	ProfileName func(model.Profile) string `json:"ProfileName"`
 }
 

@@ -90,7 +90,7 @@ func (c Conf) Resolve(env *filter.Env) (_ *Conf, err error) {
 }
 
 // Describe lists the settings for display to users. Add takes a name, a value and the default value. AddSecret adds a value that is never
-// shown. With HashPrefix in front, that value is still compared, so that a diff reports a change of the keys.
+// shown. HashPrefix marks that value as a hash, which a diff may compare to detect a change of the keys.
 func (c Conf) Describe() filter.Settings {
 	from := c.Header
 	if c.Cookie != "" {
