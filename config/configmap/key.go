@@ -104,7 +104,7 @@ func (k Key) salvage(value string, check func(string) error) string {
 	}
 	valid := func(list []string) bool { return check(strings.Join(list, ",")) == nil }
 	entries = validEntries(entries, valid)
-	// Each entry is valid now, but the list may still be too long. Drop a tenth at a time from its end.
+	// The remaining entries are valid one by one, but the list may still be too long. Drop a tenth at a time from its end.
 	for len(entries) > 0 && !valid(entries) {
 		entries = entries[:len(entries)*9/10]
 	}

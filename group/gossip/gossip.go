@@ -279,7 +279,7 @@ func (g *Gossip) memberlistConfig(t *transport) *memberlist.Config {
 	// The next two settings limit memberlist's adaptive timeouts (Lifeguard), which would slow down failure detection in a small group:
 	//   - memberlist delays declaring a host dead until SuspicionMult - 2 other hosts have confirmed the failure. With the value 2, it
 	//     waits for no confirmation, which a small group may be unable to give.
-	//   - A host that finds itself slow stretches its probe interval, by a factor of up to AwarenessMaxMultiplier. The default is 8.
+	//   - A host that finds itself slow stretches its probe interval, by a factor of up to AwarenessMaxMultiplier (8 by default).
 	conf.SuspicionMult = 2
 	conf.AwarenessMaxMultiplier = 2
 	conf.DeadNodeReclaimTime = time.Second // Free the name of a dead host quickly, so that the host can return with a new address.

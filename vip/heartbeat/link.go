@@ -107,7 +107,7 @@ func (d *Detector) serveLink(ctx context.Context, l *link, interfaceEvents <-cha
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var running sync.WaitGroup
-	// Enable sending, which l.mac signals to sendLink, and start receiving. withMonitor runs its argument while holding d.mu.
+	// Start sending and receiving. sendLink uses the socket as soon as l.mac is set. withMonitor runs its argument while holding d.mu.
 	d.withMonitor(func(time.Time) {
 		l.mac = iface.HardwareAddr
 		l.conn = raw

@@ -188,8 +188,8 @@ func dumpProxySettings(w io.Writer, r *model.Route) {
 	if r.Clients != "" { // the ID of the IP allow-list
 		fmt.Fprintf(w, " clients=%s", r.Clients)
 	}
-	// The profile holds the route's remaining nginx settings. Clear the fields that add nothing to the dump: the body class is printed
-	// already, and Steps and Filters follow from the route's list of filters.
+	// The profile holds the route's remaining nginx settings. Clear the fields that add nothing to the dump. The body class is printed
+	// already, and the flags Steps and Filters only describe the route's filters, which are printed in full.
 	profile := r.Profile
 	profile.BodyClass = ""
 	profile.Steps = false
