@@ -74,8 +74,8 @@ func (c *companions) Over(base *snapshot.Snapshot) (_ *snapshot.Snapshot, comple
 	return base, true
 }
 
-// reconfigure requests another build, to update the warnings. A reload of headgate.yaml causes a build by itself, but that build runs
-// before the new configuration becomes the current one. So addProblems has still seen the previous value of reach.companions.
+// reconfigure requests another build, to update the warnings after a reload of headgate.yaml. The reload has already caused one build, but
+// at that time addProblems still saw the old value of reach.companions.
 func (c *companions) reconfigure(*config.Config) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -132,7 +132,7 @@ func (c *companions) updateReconcilers(ctx context.Context, synced *component.Sy
 		c.lastServices[cluster.Name] = services
 		reconciler := c.reconcilers[cluster.Name]
 		sameServices := sorted.SameSlice(services, previousServices[cluster.Name])
-		sameRole := reconciler == nil || reconciler.isHome == cluster.Home
+		sameRole := reconciler == nil || reconciler.isHome == cluster.Home // false if the home has moved to or from this cluster
 		// Most syncs only change endpoints. Leave such a cluster as it is, without searching through all its Services.
 		if sameBackends && sameServices && sameRole {
 			if reconciler != nil {

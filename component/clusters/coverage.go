@@ -16,11 +16,11 @@ import (
 // upstream is one port of a Service, and a backend is the part of an upstream that lies in one cluster.
 type coverage struct {
 	lastSync *component.Sync // the last pass of the reconcile loop: the Kubernetes Objects, and the Result that was built from them
-	// backends holds the backends of each upstream, by the Qualifier of their cluster. The qualifier is "" for the home cluster, which defines
-	// the routes, and the name for any other cluster.
+	// backends holds each upstream's backends by cluster. The inner key is the cluster's Qualifier: its name, or "" for the home cluster,
+	// which defines the routes.
 	backends map[model.UpstreamID]map[string]*reach.Backend
-	// upstreams lists the upstreams in sorted order. Each is represented by its first backend, from whichever cluster. Such an entry is called
-	// servicePort below, because it stands for the port of the Service in all clusters.
+	// upstreams has one entry for each upstream, in sorted order. An entry is the upstream's first backend, and is read only for what is the
+	// same in all clusters, such as the Service and the port. The methods below call it servicePort.
 	upstreams []*reach.Backend
 }
 
@@ -39,22 +39,22 @@ func newCoverage(run *component.Sync) coverage {
 // whyCannotServe returns why a cluster has no healthy endpoint for an upstream, or "" if it has one. servicePort is the upstream's entry in
 // c.upstreams.
 func (c coverage) whyCannotServe(cluster *snapshot.Cluster, servicePort *reach.Backend) string {
-	b := c.backends[servicePort.Upstream][cluster.Qualifier()]
-	if b == nil {
+	backend := c.backends[servicePort.Upstream][cluster.Qualifier()]
+	if backend == nil {
 		return fmt.Sprintf("no such Service with port %d is known", servicePort.Port)
 	}
-	if !slices.ContainsFunc(b.Endpoints, func(e reach.Endpoint) bool { return !e.Draining }) {
+	if !slices.ContainsFunc(backend.Endpoints, func(e reach.Endpoint) bool { return !e.Draining }) {
 		return "no ready endpoint"
 	}
-	// why is the result if the loop below finds no usable peer. The checks before and in that loop replace it with more specific reasons.
+	// Start with the most general reason, and replace it if a more specific one turns up.
 	why := "its pods cannot be reached; see `headgate reach`"
 	// A companion is a NodePort Service that headgate can create. This backend needs one, but has none.
-	if b.NeedsCompanion && !b.UsesCompanion {
+	if backend.NeedsCompanion && !backend.UsesCompanion {
 		why = "its pods cannot be reached without a NodePort; give it one, or use reach.companions"
 	}
-	upstream := c.lastSync.Result.Model.UpstreamNamed(b.Upstream)
+	upstream := c.lastSync.Result.Model.UpstreamNamed(backend.Upstream)
 	// The peers are the addresses that the gateway connects to for this backend: pods or NodePorts. One usable peer is enough.
-	for _, peer := range c.lastSync.Result.Reachability.Choose(b).Peers {
+	for _, peer := range c.lastSync.Result.Reachability.Choose(backend).Peers {
 		switch {
 		case peer.Draining, peer.State == reach.Down: // unusable; keep looking
 		case peer.State == reach.Pending:
@@ -84,7 +84,7 @@ func (c coverage) describe(cluster *snapshot.Cluster, d *Details) {
 		switch {
 		case !cluster.Covers(key.Namespace):
 			missing[key] = Missing{Service: key.String(), Why: "the cluster's entry does not list the namespace", HomeOnly: true}
-		case !cluster.Home && servicePort.HomeOnlyReason != "": // only the home cluster may serve it, as with an authentication server
+		case !cluster.Home && servicePort.HomeOnlyReason != "": // Some Services, such as authentication servers, are used only in the home.
 			missing[key] = Missing{Service: key.String(), Why: servicePort.HomeOnlyReason, HomeOnly: true}
 		default:
 			if why := c.whyCannotServe(cluster, servicePort); why != "" {

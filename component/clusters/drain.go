@@ -74,7 +74,7 @@ func (m *Manager) drainStatus(ctx context.Context, in drainInput) (Drain, error)
 	if !isListed(m.state.Load().clusters, in.Name) {
 		return Drain{}, api.Errorf(http.StatusNotFound, "there is no cluster %q: `headgate clusters` lists them", in.Name)
 	}
-	// Fail at once if waiting is pointless, because the cluster will keep getting traffic.
+	// Fail at once if waiting is pointless: the cluster still gets new traffic, or no other cluster can serve one of its Services.
 	if applied, c := m.servedCluster(in.Name); c != nil {
 		if why := cmp.Or(whyNeverDrains(applied.Result, c), whyStillNeeded(applied, c)); why != "" {
 			return Drain{}, api.Errorf(http.StatusConflict, "%s", why)
@@ -122,7 +122,7 @@ func whyNeverDrains(r *compose.Result, c *snapshot.Cluster) string {
 func homeOnlyServices(r *compose.Result) []string {
 	names := map[string]bool{}
 	for b := range r.Backends.All() {
-		isInHome := b.Cluster == ""
+		isInHome := b.Cluster == "" // b is one Service port in one cluster, and names the home with ""
 		if !isInHome || len(b.Endpoints) == 0 {
 			continue
 		}
@@ -153,10 +153,11 @@ func (m *Manager) drainHandler() http.Handler {
 
 // drainStatusOfOtherHosts asks the other hosts for their traffic to the cluster. A host that cannot be asked gets an entry with an error.
 func (m *Manager) drainStatusOfOtherHosts(ctx context.Context, cluster string) []HostDrain {
-	byName := m.silentHosts(ctx) // starts with an error for each host that sends no heartbeats; a host's result below replaces it
+	// Start with an error for each host that sends no heartbeats. If such a host responds after all, its result replaces the error.
+	byName := m.silentHosts(ctx)
 	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
 	defer cancel()
-	// m.channel only supplies the list of hosts. The call itself goes to drainHandler, over the channel of drainTopic.
+	// CallAll takes the list of hosts from m.channel. The call itself uses the channel of drainTopic, which drainHandler serves.
 	results, err := group.CallAll(ctx, m.channel, group.NewCall[HostDrain](m.host.Channel(drainTopic), cluster))
 	if err != nil { // No host could be asked. Report that under the placeholder name "(group)".
 		results = []group.Result[HostDrain]{{Host: wholeGroup, Err: err}}

@@ -46,8 +46,8 @@ func (m *Manager) localDrainStatus(ctx context.Context, name string) HostDrain {
 	return status
 }
 
-// backendAddresses returns the pod and NodePort addresses of a cluster. An address belongs to the cluster if its value in the map is true.
-// The result includes pods that are no longer ready, because they keep their connections.
+// backendAddresses returns the pod and NodePort addresses of a cluster, as the keys that have the value true. The result includes pods that
+// are no longer ready, because they keep their connections.
 func backendAddresses(applied *component.Sync, cluster *snapshot.Cluster) map[netip.AddrPort]bool {
 	addresses := map[netip.AddrPort]bool{}
 	add := func(ips []netip.Addr, port uint16) {
@@ -55,7 +55,7 @@ func backendAddresses(applied *component.Sync, cluster *snapshot.Cluster) map[ne
 			addresses[netip.AddrPortFrom(ip.Unmap(), port)] = true
 		}
 	}
-	// Find the cluster's Services that the gateway uses, and their NodePorts. Then add the addresses of their pods and of all nodes.
+	// First find the cluster's Services that the gateway uses, and their NodePorts.
 	usedServices := map[snapshot.Key]bool{}
 	// Port 0 is no real NodePort. The kernel's counters report flows with direct server return under the node's IP and port 0.
 	nodePorts := map[uint16]bool{0: true}
@@ -67,6 +67,7 @@ func backendAddresses(applied *component.Sync, cluster *snapshot.Cluster) map[ne
 			nodePorts[b.NodePort] = true
 		}
 	}
+	// Add the addresses of those Services' pods, and each NodePort on each node.
 	objects := cmp.Or(cluster.Objects, applied.Objects) // cluster.Objects is nil for the home cluster, whose objects are applied.Objects
 	for slice := range objects.EndpointSlices.All() {
 		if !usedServices[slice.Service] {
@@ -85,8 +86,8 @@ func backendAddresses(applied *component.Sync, cluster *snapshot.Cluster) map[ne
 		}
 	}
 	// The pod networks of two clusters may overlap. If both have a pod at 10.244.1.7:8080, the connections to that address reach only one of
-	// them. So for each address that the proxy connects to (a peer), the proxy's configuration overrides the result from above. Several
-	// upstreams may share a peer, and it counts for this cluster if any of them assigns it to this cluster.
+	// them. The proxy's configuration says which, so it overrides the result from above for each address that the proxy connects to (a
+	// "peer"). If several upstreams share a peer, it is enough that one of them assigns it to this cluster.
 	inThisCluster := map[netip.AddrPort]bool{}
 	for u := range applied.Result.Model.Upstreams.All() {
 		for _, p := range u.Peers {

@@ -63,18 +63,18 @@ func (r response) warnings(clusters []config.Cluster) []string {
 	return warnings
 }
 
-// fingerprint returns a value that is equal on hosts that divide the traffic in the same way. It ignores clusters without traffic, so
-// that a new cluster can be added to one host at a time.
+// fingerprint returns a value that is equal on hosts that divide the traffic in the same way. It covers the home and the clusters that are
+// in use. It ignores all others, so that a new cluster can be added to one host at a time.
 func fingerprint(clusters []*snapshot.Cluster) string {
-	inUse := slices.DeleteFunc(slices.Clone(clusters), func(c *snapshot.Cluster) bool { return !c.InUse() && !c.Home })
-	switch len(inUse) {
+	relevant := slices.DeleteFunc(slices.Clone(clusters), func(c *snapshot.Cluster) bool { return !c.InUse() && !c.Home })
+	switch len(relevant) {
 	case 0:
 		return ""
 	case 1:
-		return inUse[0].Name // The home cluster serves everything. describePartner relies on this fingerprint being the plain name.
+		return relevant[0].Name // The home serves everything. The plain name lets describePartner compare with hosts that list no clusters.
 	}
 	var lines []string
-	for _, c := range inUse {
+	for _, c := range relevant {
 		lines = append(lines, fmt.Sprint(c.Name, c.Home, c.Share, c.NamespaceShares, slices.Sorted(slices.Values(c.Namespaces))))
 	}
 	slices.Sort(lines)
@@ -132,7 +132,7 @@ func (m *Manager) mergeRecord(local, received *state) *state {
 // exchange syncs the record with the other hosts of the group, which the code calls partners. It returns one Partner for each of them.
 // Partner.Error is set if the host does not respond, or does not divide the traffic as the record says.
 func (m *Manager) exchange(ctx context.Context) []Partner {
-	// group.Sync sends this host's record to all hosts (Announce). It gets a state from each response (Fetch), and merges that into m.state.
+	// group.Sync sends the call in Announce to all hosts. It passes each response to Fetch, and merges the result into m.state.
 	results, err := group.Sync(ctx, m.state, group.SyncProtocol[state, response]{
 		Channel:         m.channel,
 		Announce:        group.NewCall[response](m.channel, request{Record: m.Record()}),
@@ -158,8 +158,8 @@ func (m *Manager) describePartner(result group.Result[response]) Partner {
 	}
 	clusters := m.state.Load().clusters
 	p := Partner{Name: result.Host, Warnings: result.Response.warnings(clusters)}
-	// A host whose configuration lists no clusters reports the fingerprint "". Such a host serves a single cluster, which we assume to be the
-	// home cluster of our own configuration. The fingerprint for a single cluster is its name, so use that name instead of "".
+	// A host whose configuration lists no clusters serves a single cluster, and reports the fingerprint "". Assume that this cluster is the
+	// home of our own configuration, such as blue. The fingerprint of a single cluster is its name, so "" is compared as "blue".
 	configuredHome := Record{}.HomeAmong(clusters) // an empty record leaves the choice to the configuration
 	serves := cmp.Or(result.Response.ServedFingerprint, configuredHome)
 	if serves != m.wantedFingerprint() {
@@ -206,8 +206,7 @@ func (m *Manager) Update(ctx context.Context, change func(*Record) error) error 
 	}
 	next.Version = group.NextVersion(before.Version, time.Now())
 	next.Author = m.host.Name
-	// ForgottenClusters counts the clusters that this host has dropped from its copy of the record, after they were removed from its
-	// configuration. The count only compares copies of the same version, so it starts at 0 for a new version.
+	// ForgottenClusters counts the clusters that this host has dropped from its copy of the current version, so a new version starts at 0.
 	next.ForgottenClusters = 0
 	// Store the new version, unless another host's record has arrived in the meantime. The callback edits a copy of the state, and modify
 	// discards that copy if the callback returns false.

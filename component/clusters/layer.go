@@ -14,9 +14,6 @@ import (
 // The daemon builds the proxy's configuration from a snapshot of the objects in one Kubernetes cluster, the home. This file adds the
 // endpoints and the traffic shares of the other configured clusters to that snapshot. For example, the routes may come from the
 // cluster "blue", while the pods of the cluster "green" get 10% of the requests. A step that adds to the snapshot is called a layer.
-//
-// In the Manager's state, clusters is the configured list, watchers has the watcher of each cluster, and record is the stored choice
-// of the home and the shares. m.Notify asks the daemon to build the configuration again.
 
 const (
 	// startDelay is how long the daemon's first build waits at most for slow clusters and for the other gateway hosts.
@@ -28,7 +25,7 @@ const (
 // Over implements layers.Layer. It returns base with the clusters added, and whether the result is complete. The result is incomplete only
 // while the daemon's first build waits for the clusters to be read.
 func (m *Manager) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
-	s := m.state.Load()
+	s := m.state.Load() // the configured clusters, their watchers, and the record of the home and the shares
 	if len(s.clusters) == 0 {
 		return base, true
 	}
@@ -41,8 +38,8 @@ func (m *Manager) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 			continue // its objects are base itself
 		}
 		watcher := s.watchers[c.Name] // nil if the cluster is not watched
-		// A cluster gets no endpoints if it is not watched. The same goes for a duplicate: a cluster whose kubeconfig mistakenly points to
-		// another configured cluster.
+		// A cluster that is not watched gets no endpoints. Neither does a duplicate, such as a cluster "green" whose kubeconfig mistakenly points
+		// to the cluster "blue".
 		if watcher == nil || s.duplicateOf(watcher, home, base) != "" {
 			c.Objects = &snapshot.Snapshot{}
 		} else {
@@ -52,20 +49,20 @@ func (m *Manager) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 	return &out, !m.starting.Load()
 }
 
-// Track implements layers.Tracker. The daemon calls it with each snapshot that it builds from. The cluster from which that snapshot was
-// read is the home in use, so Track stores its name in homeInUse.
+// Track implements layers.Tracker. The daemon calls it with each snapshot that it builds from. Track remembers which cluster that snapshot
+// came from, because that cluster's routes are the ones being served.
 func (m *Manager) Track(base *snapshot.Snapshot, _ uint64) {
 	before := m.Home()
 	home := m.state.Load().homeOf(base)
 	m.homeInUse.Store(&home)
 	if home != before {
-		// A watcher does not signal changes while its cluster is the home. Rebuild to pick up the latest endpoints of the old home.
+		// A watcher does not signal changes while its cluster is the home. Request another build, to pick up the old home's latest endpoints.
 		m.Notify()
 	}
 }
 
-// Home returns the name of the cluster whose routes are served, or "" if no clusters are configured. That is normally homeInUse, which
-// Track sets. If homeInUse is not set yet, or is no longer configured, the record and the configuration decide.
+// Home returns the name of the cluster whose routes are served, or "" if no clusters are configured. That is normally the cluster that
+// Track has seen last. Before the first build, or if that cluster has been removed, the record and the configuration decide.
 func (m *Manager) Home() string {
 	s := m.state.Load()
 	if home := m.homeInUse.Load(); home != nil && isListed(s.clusters, *home) {
@@ -92,7 +89,7 @@ func (m *Manager) awaitFirstReading(ctx context.Context) {
 		if m.stillReading() != "" {
 			return false
 		}
-		return !m.host.InGroup() || m.state.HasSynced() // m.state also tracks the sync with the other hosts
+		return !m.host.InGroup() || m.state.HasSynced() // the record has been exchanged with the other hosts
 	})
 	m.starting.Store(false)
 	m.Notify()

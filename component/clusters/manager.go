@@ -76,12 +76,12 @@ func (m *Manager) start(context.Context) error {
 	renamedPath := statefile.AsidePath(recordFile(m.host.Config.StateDir))
 	_, statErr := os.Stat(renamedPath)
 	wasDamagedEarlier := statErr == nil
-	before := &state{record: stored.Record, recordWasDamaged: err != nil || wasDamagedEarlier}
+	restored := &state{record: stored.Record, recordWasDamaged: err != nil || wasDamagedEarlier}
 	// Restore the previous list of clusters, so that configure notices clusters that were removed while the daemon was down.
 	for _, name := range stored.Configured {
-		before.clusters = append(before.clusters, config.Cluster{Name: name})
+		restored.clusters = append(restored.clusters, config.Cluster{Name: name})
 	}
-	m.state.Restore(before)
+	m.state.Restore(restored)
 	m.starting.Store(len(m.host.Config.Clusters) > 0)
 	m.configure(&m.host.Config)
 	return nil
@@ -128,7 +128,8 @@ func (m *Manager) watchersFor(c *config.Config, before map[string]*clusterWatche
 		}
 		previous := before[cluster.Name]
 		if previous != nil && previous.watchSettings == watchSettingsOf(c, cluster) { // same kubeconfig and namespaces
-			const noAgeLimit = 0 // With a limit, the guard would mark this host as degraded while this cluster's objects are out of date.
+			// The guard can mark this host as degraded if a cluster's objects are out of date for too long. Do not use that limit here.
+			const noAgeLimit = 0
 			previous.lossGuard.SetLimits(assemble.LossGuard(*c), noAgeLimit)
 			// If the kubeconfig file is replaced by one that points to another cluster, the watch waits for the administrator's consent before it
 			// switches. A reload counts as that consent.

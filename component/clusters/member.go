@@ -87,8 +87,8 @@ func (m *Manager) newWatcher(c *config.Config, cluster config.Cluster, previous 
 		name: cluster.Name, kubeconfig: cluster.Kubeconfig, watchSettings: watchSettingsOf(c, cluster),
 		folder: watcherFolder(c.StateDir, cluster.Name), log: m.log.With("cluster", cluster.Name), unsaved: make(chan struct{}, 1),
 	}
-	// Each feature makes the watch read further kinds of objects, besides Services and endpoints. Of the configured features, keep only the
-	// two that are needed to reach the pods: the addresses of the nodes (NodeAddresses), and their pod subnets (PodBlocks).
+	// A feature makes the watch read further kinds of objects, besides Services and endpoints. Only two features help to reach the pods: the
+	// nodes' addresses (NodeAddresses), and their pod subnets (PodBlocks). Drop all others.
 	features := slices.DeleteFunc(c.Features(), func(f snapshot.Feature) bool {
 		return f != snapshot.NodeAddresses && f != snapshot.PodBlocks
 	})

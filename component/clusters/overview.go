@@ -11,8 +11,7 @@ import (
 )
 
 // The "home" is the cluster that defines the routes, while the other clusters only add endpoints. The "record" holds the home and each
-// cluster's share of the traffic, as commands have set them. The gateway hosts of a group replicate it. m.lastSync holds the objects and
-// the configuration that the proxy has last accepted.
+// cluster's share of the traffic, as commands have set them. The gateway hosts of a group replicate it.
 
 // Overview describes the Kubernetes clusters behind the gateway, for `headgate clusters`. It also asks the other gateway hosts of the
 // group whether they give each cluster the same share of the traffic.
@@ -41,6 +40,7 @@ func (m *Manager) partners(ctx context.Context) []Partner {
 // than the method summaries.
 func (m *Manager) Details() []Details {
 	all := m.summaries()
+	// lastSync holds the objects and the configuration that the proxy has last accepted.
 	lastSync := m.lastSync.Load()
 	if lastSync == nil { // the proxy does not run a configuration with clusters yet
 		return all
@@ -102,8 +102,8 @@ func (m *Manager) statusOf(s *state, c *snapshot.Cluster) admin.Cluster {
 		return out
 	}
 	out.Problems = append(out.Problems, watcher.problems()...)
-	// Report a kubeconfig that mistakenly leads to another configured cluster. duplicateOf compares c with the home of the last sync. Right
-	// after a change of the home, that is still c itself, which would look like its own duplicate. Skip the check in that case.
+	// Report a kubeconfig that mistakenly leads to another configured cluster. For that, duplicateOf compares c with the home of the last
+	// sync. If c has only just stopped being the home, it would be compared with itself, so skip the check in that case.
 	if lastSync := m.lastSync.Load(); lastSync != nil && s.homeOf(lastSync.Objects) != c.Name {
 		if duplicate := s.duplicateOf(watcher, s.homeOf(lastSync.Objects), lastSync.Objects); duplicate != "" {
 			out.Problems = append(out.Problems, fmt.Sprintf("%s leads to cluster %s, so it adds no endpoints: replace it with a kubeconfig of %s",
@@ -124,9 +124,8 @@ func (s *state) problemsOfRecord(saveError error) []string {
 		problems = append(problems, "its share and the home come from the configuration file, because the stored record was damaged: "+
 			"start another host of the group, or repeat `headgate clusters shift` and `headgate clusters home`")
 	}
-	// A migration is finished once a cluster has been removed from the configuration, and at most one remains. There is no traffic to divide
-	// then. So it does not matter if the record names a cluster that the configuration lacks, such as the remaining cluster under an earlier
-	// name.
+	// The record may name a cluster that the configuration lacks. That is harmless after a finished migration, when at most one cluster
+	// remains and there is no traffic to divide. For example, the administrator may have renamed the remaining cluster.
 	if s.record.isMigrationFinished(len(s.clusters)) {
 		return problems
 	}

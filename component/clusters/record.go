@@ -22,7 +22,8 @@ type Record struct {
 	Version uint64 `json:"number"`
 	// Author is the host that made the last change.
 	Author string `json:"author,omitempty"`
-	// ForgottenClusters counts the clusters that this host has dropped from its copy, because they were removed from its configuration.
+	// ForgottenClusters counts the clusters that this host has dropped from its copy, because they were removed from its configuration. If two
+	// copies have the same version, the count shows which one is more complete.
 	ForgottenClusters int `json:"forgotten,omitempty"`
 
 	// Order lists the clusters in the order in which they were added. If two pod networks overlap, the gateway routes to the pods of the
@@ -57,8 +58,8 @@ func Folder(stateDir string) string { return filepath.Join(stateDir, "clusters")
 
 func recordFile(stateDir string) string { return filepath.Join(Folder(stateDir), "record.json") }
 
-// ReadRecord reads this host's record without a daemon. It returns the zero value if there is no record, or only the remains of a
-// finished migration.
+// ReadRecord reads this host's record without a daemon. It returns the zero value if there is no record, or if the record is left over from
+// a finished migration.
 func ReadRecord(stateDir string) (Record, error) {
 	stored, err := statefile.Read(recordFile(stateDir), statefile.JSON[storedRecord])
 	if stored.Record.isMigrationFinished(len(stored.Configured)) {
@@ -85,10 +86,11 @@ func (r Record) supersedes(local Record, clusters []config.Cluster) bool {
 	if order := cmp.Or(cmp.Compare(r.Version, local.Version), cmp.Compare(r.Author, local.Author)); order != 0 {
 		return order > 0
 	}
-	// The versions are equal, but the copies can still differ, because a host drops a removed cluster without creating a new version. Suppose
-	// that the administrator removes green from this host's configuration by mistake, and then adds it again. This host has forgotten green's
-	// share. The other host has forgotten nothing, so its copy should win, and restore the share. But it must not win while green is still
-	// missing from this host's configuration.
+	// The versions are equal, but the copies can still differ, because dropping a removed cluster creates no new version. The more complete
+	// copy then wins, provided that this host's configuration has all of its clusters.
+	//
+	// For example, the administrator removes green from this host's configuration by mistake, so this host forgets green's share. Once green
+	// is configured again, the other host's copy restores the share.
 	wasSetByCommand := r.Version > 0
 	hasForgottenLess := r.ForgottenClusters < local.ForgottenClusters
 	hasUnknownCluster := slices.ContainsFunc(r.Order, func(name string) bool { return !isListed(clusters, name) })
@@ -104,9 +106,9 @@ func (r *Record) applyConfigChange(before, next []config.Cluster) {
 		return
 	}
 	for _, old := range before {
-		// A removed cluster is normally forgotten, but the home is kept if the whole list is removed. For example, the administrator may remove
-		// the list after a migration to green. A host that was down meanwhile still has the old list, with blue as the home, and must learn from
-		// the record that green has become the home.
+		// A removed cluster is forgotten, with one exception: if the whole list is removed, the record keeps its home. For example, the
+		// administrator removes the list after a migration from blue to green. A host that was down meanwhile still has blue as its configured
+		// home, and must learn from the record that green has taken over.
 		stillTheHome := len(next) == 0 && old.Name == r.Home
 		if !stillTheHome && !isListed(next, old.Name) {
 			r.forget(old.Name)

@@ -83,9 +83,9 @@ func (e *Events) Drain(limit int, handle func(Change, Flow)) error {
 // eventFilter returns a classic BPF program that discards irrelevant events in the kernel: events of unmarked connections such as
 // nginx's, the intermediate states of TCP handshakes, and the expiry of closed connections. A and X are BPF's two registers.
 //
-// K is an instruction's operand. A jump skips Jt instructions if its test is true, and Jf instructions if it is false. The count starts at
-// the next instruction. So to jump from instruction 3 to the instruction with the index drop, Jt must be drop - 4. An omitted Jt or Jf is
-// 0, which continues with the next instruction.
+// K is an instruction's operand. A jump skips Jt instructions if its test is true, and Jf instructions if it is false. An omitted Jt or Jf
+// is 0, which continues with the next instruction. The count starts at that next instruction. For example, "Jt: drop - 4" in instruction 3
+// jumps to the instruction with the index drop.
 func eventFilter() []unix.SockFilter {
 	const (
 		setA          = unix.BPF_LD | unix.BPF_IMM
@@ -128,8 +128,9 @@ func eventFilter() []unix.SockFilter {
 		14: {Code: callExtension, K: findNestedAttr},
 		15: {Code: copyAToX},
 		16: {Code: loadByteAtX, K: unix.NLA_HDRLEN},
-		// The TCP states are numbered in order: those of the opening handshake, Established, finWait, closeWait, and further closing states. Pass
-		// Established. Drop closeWait. Then drop whatever is still below finWait, which is the opening handshake.
+		// Decide by the TCP state. The states are numbered in this order: the opening handshake, Established, finWait, closeWait, and further
+		// closing states. The next three instructions pass Established, drop closeWait, and drop the opening handshake. closeWait says only that
+		// the first FIN has been acknowledged.
 		17: {Code: jumpIfEqual, K: Established, Jt: pass - 18},
 		18: {Code: jumpIfEqual, K: closeWait, Jt: drop - 19},
 		19: {Code: jumpIfAtLeast, K: finWait, Jf: drop - 20},

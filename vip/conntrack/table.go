@@ -128,7 +128,7 @@ func (t *Table) Add(f Flow) error {
 		reply.encodeTuple(ctaReply),
 		encodeNAT(ctaDestinationNAT, f.Backend),
 		encodeNAT(ctaSourceNAT, f.Source),
-		encodeUint32(ctaStatus, seenReply|assured|confirmed),
+		encodeUint32(ctaStatus, seenReply|assured|confirmed), // the status bits of a connection that has carried traffic in both directions
 		encodeUint32(ctaTimeout, f.TimeoutSeconds),
 		encodeUint32(ctaMark, Mark|Active), // the flow is headgate's, and has seen no FIN
 		tcp)
@@ -145,13 +145,13 @@ func (t *Table) Put(f Flow) error {
 		return err
 	}
 	// Add has found a conflict. First look at the client's side, where the entry may simply be an earlier copy of this flow.
-	old, found := t.Find(f.Key)
-	if old.isTransit(f.Key) {
+	clientSide, found := t.Find(f.Key)
+	if clientSide.isTransit(f.Key) {
 		return nil
 	}
-	isOurs := found && old.HasHeadgateMark
-	sameNAT := old.Backend == f.Backend && old.Source == f.Source
-	isOpen := old.State == 0 || old.State == Established // UDP has the state 0
+	isOurs := found && clientSide.HasHeadgateMark
+	sameNAT := clientSide.Backend == f.Backend && clientSide.Source == f.Source
+	isOpen := clientSide.State == 0 || clientSide.State == Established // UDP has the state 0
 	if isOurs && sameNAT && isOpen {
 		if err := t.Renew(f); err == nil {
 			return nil
@@ -212,7 +212,7 @@ func (t *Table) Find(k Key) (f Flow, found bool) {
 	return f, err == nil
 }
 
-// isTransit reports whether an entry that Find(k) has returned is a transit entry; see Put. Such entries exist if the client or the backend
-// is on this host, or is routed through it. They lack headgate's mark, and k is their original tuple, not their reply tuple. The result is
-// false for the zero Flow of a failed Find.
+// isTransit reports whether f, the result of Find(k), tracks packets that this host passes on without translating them. That happens if the
+// client or the backend is on this host, or is routed through it. Such an entry lacks headgate's mark. Find also matches reply tuples, so
+// the second test makes sure that k is the entry's original direction. The result is false for the zero Flow of a failed Find.
 func (f Flow) isTransit(k Key) bool { return !f.HasHeadgateMark && f.Key == k }

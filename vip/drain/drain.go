@@ -4,8 +4,10 @@
 //
 // In detail, a prerouting rule on the new owner matches TCP packets, other than an initial SYN, that belong to no local connection. It
 // sends a duplicate to the old owner's hardware address, changing only the hop limit, and drops the original. The old owner finds the
-// socket, because it still has the VIP. It neither replies to ARP for the VIP (arp_ignore) nor uses the VIP in ARP requests
-// (arp_announce). IPv6 behaves like this by default. If several hosts may have the connection, they form a [Ring].
+// socket, because it still has the VIP. If several hosts may have the connection, they form a [Ring].
+//
+// The old owner must not attract the VIP's traffic. So it neither replies to ARP for the VIP (arp_ignore), nor uses the VIP in ARP requests
+// (arp_announce). IPv6 behaves like this by default.
 //
 // The hosts must be on one Ethernet segment. nginx must listen on the wildcard address: if it listened on the VIP itself, the rule would
 // mistake the listening socket for a connection. nftables needs the socket and dup expressions, and the new owner's firewall must let
@@ -64,7 +66,7 @@ type Drainer struct {
 	mu     sync.Mutex // guards the fields below
 	socket socket     // the connection to nftables
 	// A kept VIP is both an address on the loopback and an element of the nftables set "kept". loopbackDeadlines says when each address leaves
-	// the loopback. keptElements says when each element expires, which is later (see keptElementExpiry).
+	// the loopback. keptElements says when each element expires. An element outlives its address, so that it rarely needs to be extended.
 	loopbackDeadlines map[netip.Addr]time.Time
 	keptElements      map[netip.Addr]time.Time
 	targetsByVIP      map[netip.Addr]target // by VIP: where its packets are forwarded
@@ -162,9 +164,9 @@ type Ring struct {
 	// all hosts except the owner have called Keep. A host that has not called Keep does not recognize the mark, and would respond to a copy
 	// with a reset.
 	Copies bool
-	// TakeoverID is a new number for each planned move to this host. The host records each new connection together with this number, so
-	// it knows which connections began since the move, and are certainly its own. It is 0 if this host does not own the VIPs, or did not
-	// receive them from another host.
+	// TakeoverID is a new number for each planned move to this host, such as a handover before maintenance. The host records each new
+	// connection under this number. A connection that is recorded under the current number began here after the move, and so needs no copy.
+	// TakeoverID is 0 if this host does not own the VIPs, or did not receive them from another host.
 	TakeoverID uint32
 }
 
@@ -176,36 +178,36 @@ func (d *Drainer) Forward(vips []netip.Addr, oldOwner netip.Addr, until time.Tim
 // ForwardInRing forwards the VIPs' TCP packets that have no local socket to another host. The deadline may be at most [MaxDuration] away.
 // A further call replaces the host and the deadline atomically.
 //
-// oldOwner is the address of the host that gets the packets. In a ring, that is the next host, which need not be the latest owner. The
-// address must be on a shared network, and in the same family as the VIPs. The error wraps [ErrNotOnLink] if the host is behind a router.
+// nextHost is the address of the host that gets the packets: the previous owner in a chain, or the next host in a ring. The address must be
+// on a shared network, and in the same family as the VIPs. The error wraps [ErrNotOnLink] if the host is behind a router.
 //
 // A link-local address needs this host's interface as its zone. Only IPv6 addresses can have a zone, so write a link-local IPv4 address as
 // in ::ffff:169.254.0.2%eth0.
 //
 // A packet that no host of the ring recognizes returns to the first host, which then processes it normally.
-func (d *Drainer) ForwardInRing(vips []netip.Addr, oldOwner netip.Addr, ring Ring, until time.Time) error {
+func (d *Drainer) ForwardInRing(vips []netip.Addr, nextHost netip.Addr, ring Ring, until time.Time) error {
 	if ring.Hosts > MaxHosts {
 		return fmt.Errorf("flows cannot be at %d hosts: want at most %d", ring.Hosts, MaxHosts)
 	}
-	fam, err := familyOf(oldOwner)
+	fam, err := familyOf(nextHost)
 	if err != nil {
 		return err
 	}
 	for _, vip := range vips {
-		if err := d.validateTarget(vip, oldOwner); err != nil {
+		if err := d.validateTarget(vip, nextHost); err != nil {
 			return err
 		}
 	}
 	if err := checkDeadline(until); err != nil {
 		return err
 	}
-	index, err := d.interfaceTo(oldOwner)
+	index, err := d.interfaceTo(nextHost)
 	if err != nil {
 		return err
 	}
 	targets := map[netip.Addr]target{}
 	for _, vip := range vips {
-		targets[vip.Unmap()] = target{host: oldOwner.WithZone("").Unmap(), linkIndex: index, ring: ring, until: until}
+		targets[vip.Unmap()] = target{host: nextHost.WithZone("").Unmap(), linkIndex: index, ring: ring, until: until}
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()

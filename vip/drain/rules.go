@@ -15,7 +15,7 @@ import (
 // to B, and then to C. A client that is still connected to A now sends its packets to C. C forwards them to B, and B to A.
 //
 // The hosts form either a line of previous owners, as in that example, or a Ring of all hosts that may have connections. Each host knows
-// only its next host, the "target". The type family, which is the receiver fam of many methods, holds the header offsets of IPv4 or IPv6.
+// only its next host, the "target".
 
 // MaxHops limits how many hosts may forward a packet along the line of a VIP's previous owners, in search of
 // the host that has the packet's TCP connection.
@@ -29,7 +29,7 @@ const MaxHosts = 5
 //   - 1 to 7 is a "forwarded" packet, which no host has processed yet.
 //   - 9 to 15 is a "copy". One host has already processed the packet, and another host must process it only if it has the connection.
 //
-// Both kinds are sent with the nftables statement dup. In this file, "duplicate" means only that mechanism, and not the label "copy".
+// The nftables statement dup sends both kinds, so "duplicate" in this file can mean either of them.
 //
 // For example, in a ring of three hosts, the first host sets the hop limit to 4. The packet arrives at the second host with 3, at the
 // third with 2, and back at the first with 1. A copy starts with 12 instead, and arrives with 11 and then 10.
@@ -88,10 +88,13 @@ const (
 // wordBytes is the size of a register.
 const wordBytes = 4
 
-// encode returns a target as a value for the nftables map old_owner. A target is the host to which a VIP's packets are forwarded. The value
-// consists of the host's address, followed by one register each for: the interface index, the hop limit for forwarded packets, the hop
-// limit for copies, and the takeover ID. The hop limit for copies is 0 if the other hosts do not recognize copies. The takeover ID
-// identifies the VIP's latest planned move to this host, and is 0 if there was none.
+// encode returns a target, the host to which a VIP's packets are forwarded, as a value for the nftables map old_owner. The value starts
+// with the host's address. Four fields of one register each follow:
+//
+//   - the index of the interface that leads to the host
+//   - the hop limit for forwarded packets
+//   - the hop limit for copies, or 0 if the other hosts do not recognize copies
+//   - the takeover ID, a number for the VIP's latest planned move to this host, or 0 if there was none
 func (t target) encode() []byte {
 	// Each host subtracts one from the hop limit, and forwarding stops at 1. So the limit is one more than the number of hops.
 	forwardHopLimit := byte(MaxHops + 1) // for a line of previous owners
@@ -140,9 +143,9 @@ const (
 // that fails ends the rule. The functions that build the parts are at the end of this file.
 type appendRuleFunc func(parts ...[]expr.Any)
 
-// addRules adds the forwarding chains to the table of an IP family. These chains forward the packets that belong to other hosts'
-// connections. Each chain has a function below that fills it, in the order in which a packet meets the chains. The rules use three sets of
-// the table:
+// addRules adds the chains that forward the packets of other hosts' connections to the table of one IP family. fam has the header offsets
+// of IPv4 or IPv6. The functions that fill the chains follow below, in the order in which a packet meets the chains. The rules use three
+// sets:
 //
 //   - The map old_owner has the target of each VIP; see target.encode.
 //   - The set kept has the VIPs that this host has given up, but for which it still serves connections.
@@ -181,13 +184,13 @@ func (fam family) addRules(conn *nftables.Conn, table *nftables.Table) {
 // fillArriving writes the entry point, which dispatches packets to the other chains.
 func (fam family) fillArriving(add appendRuleFunc) {
 	add(hasMark(Exempt), accept())
-	// A copy from another host is recognized by its hop limit. It can only concern a VIP that this host has given up, because a copy never
-	// returns to the VIP's owner.
+	// Recognize a copy from another host by its hop limit. A copy never returns to the VIP's owner, so the rule applies only to VIPs that this
+	// host has given up.
 	add(notFromLoopback(), protocol(unix.IPPROTO_TCP), fam.toKeptVIP(), fam.hopLimitBetween(copyHopsOffset+1, maxCopyHops),
 		noFirstSYN(), verdict(expr.VerdictGoto, chainReceivedCopy))
-	// A new connection always stays on this host, so this rule has no verdict. It only records the connection in the set opened, if the VIP
-	// came here by a planned move (hasTakeoverID). lookupTarget matches only the VIPs that have a target, and loads that target into
-	// registers.
+	// A new connection always stays on this host, so this rule has no verdict. If the VIP came here by a planned move (hasTakeoverID), the
+	// rule records the connection in the set opened. The takeover ID is part of the VIP's target, which lookupTarget loads. For a VIP without
+	// a target, lookupTarget ends the rule.
 	recordAsOpened := []expr.Any{
 		&expr.Dynset{SrcRegKey: regVIP, SetName: openedSet, SetID: openedSetID, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: openedTimeout},
 	}
@@ -214,17 +217,17 @@ func fillSocketLookup(add appendRuleFunc) {
 func (fam family) fillHandshakeOrTimeWait(add appendRuleFunc) {
 	copiesOn := fam.compareCopyLimitWithZero(expr.CmpOpNeq)
 	copiesOff := fam.compareCopyLimitWithZero(expr.CmpOpEq)
-	// If this host has taken the VIP over by a planned move, a connection that has begun here since then is certainly local. Accept it without
-	// a copy. A host whose nftables rules were flushed would respond to a copy with a reset, and so break every new connection.
+	// After a planned move to this host, a connection in the set opened has begun here, and is certainly local. Accept it without sending a
+	// copy. A copy would be risky: a host whose nftables rules were flushed would respond with a reset, and so break every new connection.
 	isInOpenedSet := []expr.Any{&expr.Lookup{SourceRegister: regVIP, SetName: openedSet, SetID: openedSetID}}
 	add(fam.lookupTarget(), fam.hasTakeoverID(), fam.loadOpenedKey(), isInOpenedSet, accept())
-	// Any other packet may belong to another host. If the other hosts do not recognize copies, this host must choose between processing the
-	// packet and forwarding it. After a planned move, it forwards the packet.
+	// Any other packet may belong to another host. If the other hosts do not recognize copies, only one host can get the packet. After a
+	// planned move, this rule forwards it. Otherwise the last rule accepts it here.
 	add(fam.lookupTarget(), fam.hasTakeoverID(), copiesOff, verdict(expr.VerdictGoto, chainForwardAndDrop))
-	// If they do recognize copies, the next two rules send them one. A high hop limit shows that the packet comes straight from the client,
-	// and its copy goes around the whole ring.
+	// If the other hosts recognize copies, the next two rules send them one. The first is for a packet that comes straight from the client, as
+	// its high hop limit shows. Its copy goes around the whole ring.
 	add(fam.hopLimitBetween(maxForwardedHops+1, math.MaxUint8), fam.lookupTarget(), copiesOn, fam.copyWith(fam.regCopyLimit()))
-	// The copy of a forwarded packet goes only to the hosts that the packet has not visited yet.
+	// The second is for a packet that another host has forwarded. Its copy goes only to the hosts that the packet has not visited yet.
 	add(fam.hopLimitBetween(minHopsToCopy, maxForwardedHops), fam.lookupTarget(), copiesOn, computeCopyHops(), fam.copyWith(regCopyHops))
 	// This host processes the packet too. That is harmless, because a TIME_WAIT socket responds only with an ACK that the client ignores.
 	add(accept())

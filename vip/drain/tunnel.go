@@ -37,8 +37,8 @@ type TunnelConfig struct {
 	Host string // this host's name
 	// Listen is this host's address as the others know it; all hosts use the same port.
 	Listen netip.AddrPort
-	// OnRingChange is called from Run when the ring has changed. Its argument lists the host names in ring order. The hosts divide the NAT
-	// source ports among themselves in that order.
+	// OnRingChange is called from Run when a host has joined or left the ring, the circle of hosts that pass packets on to each other. Its
+	// argument lists the host names in ring order. The hosts divide the NAT source ports among themselves in that order.
 	OnRingChange func(Shares)
 	Log          *slog.Logger
 }
@@ -187,7 +187,7 @@ func (t *Tunnel) close() {
 func (t *Tunnel) adoptPeers(now time.Time) {
 	t.started = now
 	for id, address := range readRemotes() { // the hosts in the VXLAN interface's forwarding database
-		// Setting lastJoinSignAt makes the peer get probes at the fast interval at first.
+		// Treat the peer as one that is about to join, so that it is probed at the fast interval at first.
 		t.peers[id] = &peer{Host: Host{Address: address}, appearedAt: now, lastJoinSignAt: now}
 	}
 	if len(t.peers) > 0 {
@@ -255,7 +255,7 @@ func (t *Tunnel) verifyKernelStateIfDue(now time.Time) {
 // syncPeers makes the peers match the hosts of the plan. A peer that was adopted from a previous process has no name, and is kept for
 // a grace period even if the plan lacks it.
 func (t *Tunnel) syncPeers(hosts []Host, now time.Time) {
-	members := map[hostID]bool{}
+	isInPlan := map[hostID]bool{}
 	for _, h := range hosts[:min(len(hosts), MaxTunnelHosts-1)] { // this host takes one of the places
 		id := hostIDOf(h.Name)
 		// Skip this host, and hosts of the other IP family, which the tunnel cannot reach.
@@ -269,12 +269,12 @@ func (t *Tunnel) syncPeers(hosts []Host, now time.Time) {
 		if p := t.peers[id]; h.Alive && !p.Alive {
 			p.appearedAt, p.lastJoinSignAt = now, now
 		}
-		members[id] = true
+		isInPlan[id] = true
 		t.peers[id].Host = h
 	}
 	maps.DeleteFunc(t.peers, func(id hostID, p *peer) bool {
 		recentlyAdopted := p.Name == "" && now.Sub(t.started) <= adoptedPeerGrace
-		return !members[id] && !recentlyAdopted
+		return !isInPlan[id] && !recentlyAdopted
 	})
 }
 
@@ -392,7 +392,7 @@ func (t *Tunnel) tearDown() {
 // publishStatus updates the results of Status and Prepared.
 func (t *Tunnel) publishStatus(now time.Time) {
 	s := &TunnelStatus{Hosts: 1, Packets: t.packets}
-	joined := t.layoutInKernel != nil // becomes the value of isInAllRings, unless a peer in the loop below resets it
+	isInAllRings := t.layoutInKernel != nil // true so far; any live peer in the loop below can make it false
 	if t.err != nil {
 		s.Error = t.err.Error()
 	}
@@ -409,13 +409,13 @@ func (t *Tunnel) publishStatus(now time.Time) {
 		// Each live peer must be in this host's ring, and must have confirmed that this host is in its own ring (includesUs).
 		mutual := p.inRing && p.includesUs
 		if p.Alive && !mutual {
-			joined = false
+			isInAllRings = false
 		}
 	}
 	slices.Sort(s.Unreachable)
 	slices.Sort(s.FullSizeLost)
 	t.status.Store(s)
-	t.isInAllRings.Store(joined)
+	t.isInAllRings.Store(isInAllRings)
 }
 
 // RemoveTunnel removes the interface, and then the tables that guard it.

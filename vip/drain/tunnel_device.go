@@ -31,8 +31,8 @@ const (
 	// The tunnel sends from privileged ports, so that an unprivileged user on a gateway host cannot inject packets into it.
 	firstSourcePort, lastSourcePort = 992, 1023
 	// verifiedMark is the packet mark that nftables sets on a VXLAN packet after checking its sender. The decapsulated packet inherits the
-	// mark. Exempt is the mark bit that tells this package's other rules not to look for a local socket for a packet. The same is wanted here,
-	// so the bit is reused.
+	// mark. The mark reuses the bit Exempt, which also tells this package's other rules not to look for the packet's local socket. That is
+	// wanted for packets from the tunnel too.
 	verifiedMark = Exempt
 )
 
@@ -53,10 +53,11 @@ func hostIDOf(name string) hostID {
 // macAddress returns the MAC address of the host's tunnel interface: a locally administered prefix of two bytes, followed by the ID.
 func (id hostID) macAddress() net.HardwareAddr { return append([]byte{0x02, 0x68}, id[:]...) }
 
-// nextHop returns a made-up IP address for the host, in the address family fam. nftables can only send a packet to a next hop that is an IP
-// address. With the host's real address, the kernel would send the packet directly instead of through the tunnel. The made-up address never
-// appears in a packet, and lies in the reserved range 240.0.0.0/4 or in the discard prefix 100::/64. For example, the ID 01 02 03 04 gives
-// 241.2.3.4 and 100::102:304.
+// nextHop returns a made-up IP address whose route leads through the tunnel to the host. nftables needs an IP address as the next hop of a
+// packet. The host's real address would not do, because its route bypasses the tunnel.
+//
+// The made-up address never appears in a packet. It lies in the reserved range 240.0.0.0/4, or for IPv6 in the discard prefix 100::/64. For
+// example, the ID 01 02 03 04 gives 241.2.3.4 and 100::102:304.
 func (id hostID) nextHop(fam family) netip.Addr {
 	if fam.isIPv4() {
 		firstOctet := 240 + id[0]%8 // 240 to 247, so the result is never the broadcast address

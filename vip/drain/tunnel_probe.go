@@ -13,9 +13,8 @@ import (
 // packets on in a ring, through a VXLAN tunnel.
 //
 // Each host builds its own view of the ring: it probes the others through the tunnel, and includes those that reply. The views can differ
-// for a while, so each probe also tells its receiver whether the sender includes it. A host is ready for traffic from the routers (see
-// Tunnel.Prepared) only when all live hosts have confirmed that. "Alive" or "live" means that a host's heartbeats arrive, which does not
-// depend on the probes.
+// for a while, so each probe also tells its receiver whether the sender includes it. A host is ready for traffic from the routers only when
+// all live hosts have included it. A host is "alive" if its heartbeats arrive, whether or not it replies to probes.
 const (
 	// A host is normally probed every probeInterval. It is probed every fastProbeInterval in two cases: for joinPeriod after a sign that it is
 	// about to join the ring, and while it is in the ring but its heartbeats have stopped.
@@ -66,8 +65,8 @@ func (p *peer) isLost(now time.Time) bool {
 }
 
 // A probe is an ARP probe (RFC 5227) for the tunnel's address, sent to one host. That host's kernel replies even if headgate is not running
-// there. ARP ignores the target hardware address of a request, so that field serves as a flag: it is non-zero if the receiver is in the
-// sender's ring.
+// there. A probe also carries one flag, "you are in my ring". It is stored in the target hardware address, which ARP ignores in a request.
+// Any value other than zero means yes.
 //
 // A network that drops IP fragments passes a small probe, but not a client's full-size packet. To detect that, a host sends a second
 // probe once a second, which is padded to full size. The sender cannot tell whether it has arrived, because the replies to both probes
@@ -170,8 +169,8 @@ func (p *peer) handleSmallProbe(message probeMessage, now time.Time) {
 		p.lastJoinSignAt = now // Probe the peer more often, so that it joins quickly.
 		return
 	}
-	// We have the peer in our ring, but it does not have us in its ring. That is typical after its process has restarted. It then waits
-	// for our probe to learn that we still include it. So send one at once, unless our last probe still awaits its reply.
+	// The peer is in our ring. If we are not in its ring, its process has probably restarted, and needs a probe to learn that we still include
+	// it. Send one at once, unless our last probe still awaits its reply.
 	awaitsReply := p.unansweredProbes != 0
 	if !p.includesUs && !awaitsReply {
 		p.lastProbe = time.Time{}

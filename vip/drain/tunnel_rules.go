@@ -21,12 +21,11 @@ const MaxTunnelHosts = 31
 // The hop limit with which a packet arrives from the tunnel encodes the packet's purpose. Each forwarding host subtracts one. For
 // example, in the ring A, B, C, a search that A starts reaches B with 66 and C with 65. If nobody accepts it, it returns to A with 64.
 const (
-	// A hop limit of searchHops+n marks a search with n hosts still to visit, including the host that started it.
+	// A search arrives with the hop limit searchHops+n if it has n more steps to go until it is back at the host that started it.
 	searchHops = 64
-	// A hop limit of copiedHops+n marks a copy of a searched packet. A host makes a copy if it cannot tell whether the packet is its own: it
-	// then accepts the packet, and lets the copy continue the search. That happens for a socket in the handshake or in TIME_WAIT, two states
-	// that look the same to nftables. In the handshake, the packet is the host's own. In TIME_WAIT, it may belong to a newer connection on
-	// another host.
+	// copiedHops takes the place of searchHops in a "copy". A host that cannot tell whether a searched packet is its own accepts the packet,
+	// and lets a copy continue the search. That happens if the packet's socket is in the handshake or in TIME_WAIT, which look the same to
+	// nftables. In the handshake, the packet is the host's own. In TIME_WAIT, it may belong to a newer connection on another host.
 	copiedHops = 96
 	// directHops marks a packet that is sent straight to the host where its flow was found.
 	directHops = 128
@@ -40,7 +39,8 @@ const (
 // (decisionChain). The mark 0 means that the packet belongs to this host. entryChain marks the doubtful packets as Unclassified. The NAT
 // rules (vip/nat) run between the two chains, and may replace Unclassified with another mark, based on connection tracking.
 //
-// Only two bits of the packet mark are available. Their names, Exempt and Foreign, come from rules.go, and have no meaning here.
+// The marks are combinations of the only two bits that are available. Exempt and Foreign merely name those bits here. Their meaning for the
+// rules without a tunnel (rules.go) does not apply.
 const (
 	// Unclassified is the initial mark. It leaves the decision to the socket lookup.
 	Unclassified = Exempt | Foreign
@@ -92,15 +92,6 @@ const (
 //  2. On B, it passes fromTunnelChain and decisionChain. socketLookupChain finds the connection, and sendNoticeChain informs A.
 //  3. On A, recordNoticeChain notes that B has the flow. Later packets take sendDirectlyChain.
 //
-// The rules use these sets:
-//
-//   - membersSet has the addresses of the other hosts.
-//   - routedSet has the addresses that are announced over BGP, and spreadSet those that all hosts announce at once.
-//   - foundSet(n) has the flows that were found on the host n steps ahead in the ring.
-//   - remoteFlowsSet has the flows that were found on any other host. Its entries live longer than those of foundSet.
-//   - localUDPFlowsSet has the UDP flows of local processes.
-//   - The set openedSet has the TCP connections that began on this host since the routers last redistributed (rehashed) the flows.
-//
 // Addresses and set keys are loaded into the registers from regVIP on, and other values into regValue.
 type ringRules struct {
 	family  // IPv4 or IPv6, with the offsets of the header fields
@@ -143,19 +134,19 @@ func (r ringRules) write() {
 		add(fromTunnel(), drop())
 		return
 	}
-	r.writeSending()
-	r.writeArriving()
-	r.writeUnknown()
-	r.writeKnown()
+	r.writeSendingChains()
+	r.writeEntryChains()
+	r.writeUnknownFlowChains()
+	r.writeLocalFlowChains()
 	// decisionChain decides whether a packet belongs to this host.
 	add := r.addBaseChain(decisionChain, nftables.ChainHookPrerouting, LatePriority)
-	// A packet for an address that is not announced over BGP is left alone.
+	// Leave a packet alone unless its destination is in routedSet, the addresses that are announced over BGP.
 	add(r.loadDestination(), notInSet(routedSet), accept())
 	// The mark 0 means that the packet is known to be local.
 	add(markIs(0), goTo(localFlowChain))
 	// A search that this host has started has come back, because no host has the flow. Treat the packet as local.
 	add(r.tunneledWithHops(searchHops, searchHops), goTo(localFlowChain))
-	// Look for a local socket. If there is none, the jump returns, and the next rule applies.
+	// For a packet that is still Unclassified, look for a local socket. If there is none, the jump returns, and the last rule applies.
 	add(notFromLoopback(), markIs(Unclassified), verdict(expr.VerdictJump, socketLookupChain))
 	add(notFromLoopback(), goTo(unknownFlowChain))
 }
@@ -168,7 +159,8 @@ func (r ringRules) writeGuard() {
 	toTunnelPort := slices.Concat(protocol(unix.IPPROTO_UDP), portBetween(destinationPort, r.listen.Port(), r.listen.Port()))
 	loadSource := []expr.Any{r.loadSourceAddress()}
 	toHost := append(r.loadDestination(), &expr.Cmp{Op: expr.CmpOpEq, Register: regVIP, Data: r.listen.Addr().AsSlice()})
-	// The range of source ports is privileged, so an unprivileged user on a member cannot send such packets.
+	// Admit the packet if it comes from the address of another host (membersSet), and from one of the tunnel's source ports. These ports are
+	// privileged, so an unprivileged user on that host cannot send such packets.
 	add(toTunnelPort, toHost, portBetween(sourcePort, firstSourcePort, lastSourcePort), loadSource, inSet(membersSet),
 		setMark(verifiedMark), accept())
 	add(toTunnelPort, count(refusedCounter), drop())
@@ -179,17 +171,18 @@ func (r ringRules) hostAhead(steps int) hostID {
 	return r.ring[(slices.Index(r.ring, r.self)+steps)%len(r.ring)]
 }
 
-// writeSending adds the chains that send a packet to other hosts.
-func (r ringRules) writeSending() {
-	// startSearchChain starts a search, unless the rate limit is exceeded. The next host gets the packet with len(r.ring)-1 hosts still to
-	// visit: all hosts after it, up to and including this one.
+// writeSendingChains adds the chains that send a packet to other hosts.
+func (r ringRules) writeSendingChains() {
+	// startSearchChain starts a search, unless the rate limit is exceeded. When the packet arrives at the next host, it has len(r.ring)-1 more
+	// steps to go until it is back here.
 	add := r.addRegularChain(startSearchChain)
 	add(setMark(0))
 	add([]expr.Any{&expr.Limit{Type: expr.LimitTypePkts, Rate: searchRate, Burst: searchBurst, Unit: expr.LimitTimeSecond, Over: true}},
 		count(limitedCounter), drop())
 	add(r.send(searchHops+len(r.ring)-1, r.hostAhead(1)), count(searchedCounter), drop())
 
-	// sendDirectlyChain sends a packet to the host where its flow was last found, or searches again if that entry has expired.
+	// sendDirectlyChain sends a packet to the host where its flow was last found. foundSet(n) has the flows that were found n steps ahead in
+	// the ring. If the flow's entry has expired, the chain searches again.
 	add = r.addRegularChain(sendDirectlyChain)
 	for steps := 1; steps < len(r.ring); steps++ {
 		add(r.loadFlow(), inSet(foundSet(steps)), setMark(0), r.send(directHops, r.hostAhead(steps)), count(forwardedCounter), drop())
@@ -204,11 +197,12 @@ func (r ringRules) writeSending() {
 	add(r.hopLimitBetween(copiedHops+1, copiedHops+MaxTunnelHosts), r.dup(r.hostAhead(1)))
 }
 
-// writeArriving adds the chains that run before connection tracking.
-func (r ringRules) writeArriving() {
+// writeEntryChains adds the chains that run before connection tracking.
+func (r ringRules) writeEntryChains() {
 	opensConnection := firstSYN(expr.CmpOpEq) // matches the SYN that opens a TCP connection
 
-	// recordNoticeChain handles a notice: it records which host has the flow. The notice's source MAC address identifies that host.
+	// recordNoticeChain handles a notice, whose source MAC address identifies the host that has the flow. The chain records the flow twice:
+	// remoteFlowsSet says that some other host has it, and foundSet says which one. The entry in remoteFlowsSet lives longer.
 	add := r.addRegularChain(recordNoticeChain)
 	add(protocol(r.icmp), drop()) // an ICMP error has no ports, and so no flow to record
 	add(r.recordFlow(remoteFlowsSet, foundTimeout+udpIdleTimeout))
@@ -226,8 +220,8 @@ func (r ringRules) writeArriving() {
 	add(fromTunnel(), drop())
 	add(setMark(0), accept())
 
-	// failedSearchChain accepts a packet that has gone around the whole ring without finding its flow. A UDP flow is recorded as local, so
-	// that its next packets need no search.
+	// failedSearchChain accepts a packet that has gone around the whole ring without finding its flow. A UDP flow is recorded in
+	// localUDPFlowsSet, so that its next packets need no search.
 	add = r.addRegularChain(failedSearchChain)
 	add(protocol(unix.IPPROTO_UDP), r.recordFlow(localUDPFlowsSet, udpIdleTimeout))
 	add(setMark(0), count(unclaimedCounter), accept())
@@ -244,7 +238,8 @@ func (r ringRules) writeArriving() {
 	add(verdict(expr.VerdictJump, sendToNextChain))
 	add(drop())
 
-	// newConnectionChain accepts a new TCP connection. Shortly after a rehash by the routers, it also records the connection as local.
+	// newConnectionChain accepts a new TCP connection. Shortly after the routers have redistributed their flows (a "rehash"), it also records
+	// in openedSet that the connection began on this host.
 	add = r.addRegularChain(newConnectionChain)
 	add(rehashIsRecent(), r.recordFlow(openedSet, openedTimeout))
 	add(setMark(0), accept())
@@ -257,21 +252,22 @@ func (r ringRules) writeArriving() {
 	add(notFromLoopback(), goTo(markChain))
 }
 
-// writeUnknown adds the chains for packets that belong to no flow of this host. These chains may accept a UDP packet locally, but
-// never one that is marked PossibleReply, because vip/nat has not checked such a packet against a service's allowed source ranges.
-func (r ringRules) writeUnknown() {
-	// podReplyChain sends a pod's reply to the host whose NAT port range contains the destination port.
+// writeUnknownFlowChains adds the chains for packets that belong to no flow of this host. These chains accept some UDP packets locally, but
+// never one that is marked PossibleReply. vip/nat has not checked such a packet against a service's allowed source ranges.
+func (r ringRules) writeUnknownFlowChains() {
+	// podReplyChain handles a pod's reply to an address that all hosts announce at once (spreadSet). Each host has its own range of NAT source
+	// ports, so the reply's destination port shows which host has the connection. Send the reply to that host.
 	add := r.addRegularChain(podReplyChain)
 	shares := make(Shares, len(r.ring)) // divides the ports equally; only the number of hosts matters here
-	for at, id := range r.ring {
+	for index, id := range r.ring {
 		if id != r.self {
-			lowest, highest := shares.Ports(at)
+			lowest, highest := shares.Ports(index)
 			add(notFromTunnel(), r.loadDestination(), inSet(spreadSet), portBetween(destinationPort, lowest, highest), setMark(0),
 				r.send(portOwnerHops, id), count(forwardedCounter), drop())
 		}
 	}
-	// If this host owns the port, or the packet has already come through the tunnel, look for its flow in the usual way: send it directly to a
-	// host where the flow was found before, or else start a search.
+	// The remaining packets are searched for like any other. That includes a reply to one of this host's own ports, and a reply that has
+	// already come through the tunnel.
 	add(r.loadFlow(), inSet(remoteFlowsSet), goTo(sendDirectlyChain))
 	add(goTo(startSearchChain))
 
@@ -323,8 +319,8 @@ func (r ringRules) writeNoticeAndCopyChains() {
 	addCopyRule(accept())
 }
 
-// writeKnown adds the chains for packets that may belong to this host.
-func (r ringRules) writeKnown() {
+// writeLocalFlowChains adds the chains for packets that may belong to this host.
+func (r ringRules) writeLocalFlowChains() {
 	r.writeNoticeAndCopyChains()
 
 	// localFlowChain accepts a packet of a local flow. If the packet came through the tunnel, it goes through sendNoticeChain first.
@@ -339,7 +335,7 @@ func (r ringRules) writeKnown() {
 	add(setMark(0), r.isSearchOrCopy(), goTo(acceptAndCopyChain))
 	// For a packet that was sent here directly, the sender's record may be outdated, so search.
 	add(r.tunneledWithHops(directHops, directHops), goTo(startSearchChain))
-	// The flow was found on another host before.
+	// If the flow was found on another host before, send the packet there.
 	add(r.loadFlow(), inSet(remoteFlowsSet), goTo(sendDirectlyChain))
 	// Shortly after a rehash, search unless the connection is known to have begun on this host.
 	add(rehashIsRecent(), r.loadFlow(), notInSet(openedSet), withinAmbiguousRate(), goTo(startSearchChain))

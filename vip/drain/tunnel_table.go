@@ -27,13 +27,13 @@ const (
 	membersSet = "members" // the addresses of the other hosts
 	routedSet  = "routed"  // the addresses that are announced over BGP
 	spreadSet  = "spread"  // those of them that all hosts announce at once, for ECMP
-	// recentRehashSet serves as a timer. At a rehash, the protocol numbers of TCP and UDP are added, each with a timeout. A rule that
-	// finds a packet's protocol in the set thus knows that a rehash was recent.
+	// recentRehashSet tells the rules whether a rehash was recent. At each rehash, markRehash adds the protocol numbers of TCP and UDP, each
+	// with a timeout. The rehash counts as recent for as long as a packet's protocol is in the set.
 	recentRehashSet = "unsettled"
 )
 
-// The rules themselves fill these sets with flows. They also fill openedSet, which is defined in table.go, with the TCP connections that
-// began on this host since the last rehash.
+// The rules themselves fill these sets with flows. A third such set, openedSet, has the TCP connections that began on this host since the
+// last rehash.
 const (
 	remoteFlowsSet   = "strangers" // flows that were recently found on another host
 	localUDPFlowsSet = "delivered" // UDP flows of local processes that connection tracking does not know

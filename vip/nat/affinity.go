@@ -26,7 +26,7 @@ func affinityMaps(s *forward.Service) [2]string {
 // The kernel cannot delete a map that a rule uses. So an update first clears the chain, then changes the maps, and finally calls
 // refillAffinityChain. The methods of table only add to a pending transaction, which commit sends to the kernel.
 func (t *table) clearAffinityChain() {
-	// t.addAffinityRule is the function that appends a rule to the chain. It is nil unless the chain has been cleared and not yet refilled.
+	// t.addAffinityRule appends a rule to the chain. If it is set, this update has already cleared the chain.
 	if t.addAffinityRule == nil {
 		priority := *nftables.ChainPriorityNATSource - 20 // before source NAT, while the packet still has the client's IP
 		t.addAffinityRule = t.resetBaseChain("remember", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, priority)
@@ -41,11 +41,11 @@ func (t *table) refillAffinityChain() {
 	if addRule == nil {
 		return
 	}
-	// A part is a sequence of nftables expressions, and a rule is a list of parts. regFirst and regSpare are nftables registers.
-	//
-	// addServiceRules adds the rules for one service. addressMatch tests the service's address, and is nil for a wildcard service.
+	// addServiceRules adds the rules for one service. addressMatch tests the service's address, and is nil for a wildcard service. Like each
+	// piece of a rule, it is a "part": a sequence of nftables expressions.
 	addServiceRules := func(s *forward.Service, addressMatch part) {
-		// update stores a value in a map under the client's IP, and renews the entry's timeout.
+		// update stores a value in a map under the client's IP, and renews the entry's timeout. It loads the IP into the register regFirst, and
+		// value must load into regSpare.
 		update := func(set string, value part) part {
 			return slices.Concat(t.loadIP(source, regFirst), value, part{
 				&expr.Dynset{SrcRegKey: regFirst, SrcRegData: regSpare, SetName: set, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: s.AffinityTimeout},
@@ -74,8 +74,8 @@ func (t *table) refillAffinityChain() {
 	dnatBit := masked(ct(expr.CtKeySTATUS), nativeEndian(destinationNAT), nativeEndian(0))
 	notTranslated := compare(dnatBit, expr.CmpOpEq, nativeEndian(0)...)
 	addRule(notTranslated, accept())
-	// A wildcard service listens on all addresses, such as 0.0.0.0:53. Its rules must not record the clients of another service that has the
-	// same port on a specific address. So the rules for specific addresses come first, and the wildcard services are collected for later.
+	// A wildcard service listens on all addresses, such as 0.0.0.0:53. Its rules test only the protocol and the port, so they would also
+	// record the clients of a service on 192.0.2.10:53. To prevent that, the rules for specific addresses come first.
 	wildcardsByPort := map[uint16][]*forward.Service{}
 	for key, s := range t.services {
 		if key.Address.Addr().IsUnspecified() && HasAffinity(s.Service) {
@@ -120,9 +120,10 @@ func (t *table) removeStaleBindings(s *forward.Service) error {
 		ip := string(p.Address.Addr().AsSlice())
 		port := string(bigEndian(p.Address.Port()))
 		isValidBackend[ip+port] = true
-		// A client that arrived between the two reads above is only in the port map, so its backend is just a port. Keep its entry too.
+		// A client that arrived between the two reads above is only in the port map, so its backendByClient is just a port. Keep its entry too.
 		isValidBackend[port] = true
 	}
+	// Remove the valid entries from each list, and delete the rest from the kernel.
 	for i, set := range affinityMaps(s) {
 		stale := slices.DeleteFunc(elements[i], func(e nftables.SetElement) bool { return isValidBackend[backendByClient[string(e.Key)]] })
 		for batch := range slices.Chunk(stale, elementsPerMessage) {

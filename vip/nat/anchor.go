@@ -21,7 +21,7 @@ import (
 // the host would reset them. The anchor provides that chain, and a flush skips the anchor, because a netlink socket of this process owns
 // it.
 //
-// The type table represents both the main table and its anchor. In all methods of this file, the receiver is the anchor.
+// An anchor has the same Go type as the main table. In all methods of this file, the receiver t is the anchor.
 
 // anchorName deliberately ends with a space, so that an administrator can save the output of "nft list ruleset" and load it again. That
 // output includes the anchor. Only this process may change the anchor, so the kernel would normally reject the whole file. But nft drops
@@ -33,20 +33,20 @@ const anchorName = "headgate_anchor "
 // it. Addresses from load balancer pools are left out, because such services do not apply to them.
 const vipSet = "vips"
 
-// The anchor has two more sets. kernelSet holds the address, protocol and port of each forwarded service, such as 192.0.2.1 tcp 5432.
-// anchorWildcardSet holds only the protocol and port of each forwarded service on the wildcard address.
+// anchorWildcardSet names the anchor's set of the forwarded services on the wildcard address, with keys such as "tcp . 5432". The other
+// forwarded services are in the set kernelSet, with keys such as "192.0.2.1 . tcp . 5432".
 const anchorWildcardSet = kernelSet + wildcardSuffix
 
 // newAnchor returns the anchor for the address family of a main table. It is created in the kernel by the first updateAnchor.
 func newAnchor(mainTable *table) *table {
-	// A family holds the IPv4 or IPv6 parameters and the identity of the nftables table. Copy it, and replace only that identity.
+	// The anchor has the same IPv4 or IPv6 parameters as the main table. Only the table's name differs.
 	anchorFamily := mainTable.family
 	anchorFamily.table = &nftables.Table{Family: mainTable.table.Family, Name: anchorName}
 	return &table{family: anchorFamily, yieldCPU: mainTable.yieldCPU}
 }
 
-// updateAnchor fills the anchor with the current service ports. While the main table is missing, new connections to these ports reach
-// the host itself, and the anchor drops them. The clients then retry, which they would not do after a reset.
+// updateAnchor fills the anchor with the current service ports. While the main table is missing, nothing forwards a new connection to such
+// a port, and the host would reject it with a reset. The anchor drops its packets instead, so that the client retries.
 func (t *table) updateAnchor(services map[forward.Key]*forward.Service, network *Network) error {
 	if t.conn == nil {
 		if err := t.openAnchor(); err != nil {
@@ -55,22 +55,22 @@ func (t *table) updateAnchor(services map[forward.Key]*forward.Service, network 
 	}
 	// Collect the keys of each set, as raw bytes in strings. Addresses of the other IP family are skipped.
 	keysBySet := map[string]map[string]bool{kernelSet: {}, anchorWildcardSet: {}, vipSet: {}}
-	isVirtual := map[netip.Addr]bool{}
+	isVIP := map[netip.Addr]bool{}
 	for _, address := range network.VIPs {
-		isVirtual[address] = true
+		isVIP[address] = true
 		if t.hasFamilyOf(address) {
 			keysBySet[vipSet][string(address.AsSlice())] = true
 		}
 	}
 	for _, address := range network.Pooled { // the addresses from load balancer pools
-		isVirtual[address] = true
+		isVIP[address] = true
 	}
 	for serviceKey, service := range services {
 		address := serviceKey.Address.Addr()
 		if !t.hasFamilyOf(address) || service.Local { // A Local service is served by a process on this host, and is not forwarded.
 			continue
 		}
-		if isVirtual[address] || address.IsUnspecified() {
+		if isVIP[address] || address.IsUnspecified() {
 			key, suffix := serviceSetKey(serviceKey) // For the wildcard address, the suffix selects anchorWildcardSet.
 			keysBySet[kernelSet+suffix][string(key)] = true
 		}
@@ -108,8 +108,8 @@ func (t *table) openAnchor() (err error) {
 	protocolAndPort := loadPortKey(destination, regFirst)
 	// Drop new connections to a service's address and port. Matching on the state also keeps connection tracking enabled.
 	addRule(ctState(expr.CtStateBitNEW), inSet(t.loadServiceKey(destination), kernelSet), drop())
-	// The last three rules handle the services on the wildcard address. They let a packet pass if no such service has its port, or if a local
-	// program listens on that port. Otherwise they drop it if it is addressed to a virtual IP address.
+	// The last three rules form one test for the services on the wildcard address. A packet is dropped only if all of this is true: such a
+	// service has its port, no local program listens on that port, and its destination is a virtual IP address.
 	addRule(notInSet(protocolAndPort, anchorWildcardSet), accept())
 	addRule(hasSocket(), accept())
 	addRule(inSet(destinationIP, vipSet), drop())

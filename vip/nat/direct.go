@@ -24,19 +24,14 @@ import (
 // The flow table is keyed by that hash, because nft 1.0.6 can load neither a key with two IPv6 addresses nor a key from the header
 // inside an ICMP error.
 //
-// Each port has these maps:
-//   - flowsMap, the flow table, maps a hash to a node's number. The rules fill it as packets pass.
-//   - pinsMap also maps a hash to a node's number. Its entries, the pins, are the ones that the gateway hosts share with each other.
-//   - nodesMap maps a node's number to its address.
+// Each port has three maps. The flow table (flowsMap) maps a hash to a node's number, and the rules fill it as packets pass. pinsMap has
+// entries of the same form, the "pins", which the gateway hosts share with each other. nodesMap maps a node's number to its address.
 //
-// A rule is a list of parts, which are nftables matches and statements. It stops at the first match that fails. Parts pass values to
-// each other in the registers regFirst and regSpare. These parts occur often:
-//   - flowHash sets the hash from the client's address and port. clientHash uses the address alone, for session affinity.
-//     Their argument p.sender() says that the client is the packet's source.
-//   - syn(CmpOpEq) matches a first SYN, and syn(CmpOpNeq) matches any other TCP packet.
+// A rule is a list of parts, which are nftables matches and statements. It stops at the first match that fails. Parts pass values to each
+// other in the registers regFirst and regSpare.
 
 const (
-	// directMap is the verdict map from a service port to its chain "known".
+	// directMap is the verdict map from a service port to its fast path, the chain "known".
 	directMap = "direct"
 	// These are the idle timeouts in the flow table.
 	openTimeout  = 3 * time.Hour    // for an open TCP connection; longer than TCP's default keepalive time
@@ -59,7 +54,8 @@ const (
 //	slow path, for any other client packet:     direct -> send -> hand_over
 //	ICMP error:                                 error  -> hand_over
 //
-// The fast path runs before connection tracking. The slow path runs after it, and starts in the service's filter chain.
+// The fast path runs before connection tracking, and the slow path after it. Packets enter the slow path from the service's filter chain,
+// "screen", which counts packets and enforces the allowed source ranges.
 func directChains() []string { return []string{"hand_over", "send", "known", "direct", "error"} }
 
 // directPort writes the DSR rules of one service port. It embeds the nftables table that it writes to, and the port's settings.
@@ -99,8 +95,8 @@ func (t *table) writeDirect(s *forward.Service, addFilterRule func(...part)) []s
 	sets := append(p.writeSets(slots), p.objectName(nodesMap), p.objectName(pinsMap))
 	p.writeHandOver()
 	p.writeSend()
-	p.writeKnown()
-	p.writeNodeChoice()
+	p.writeFastPath()
+	p.writeSlowPath()
 	p.writeError()
 	addFilterRule(part{&expr.Verdict{Kind: expr.VerdictJump, Chain: p.objectName("direct")}})
 	return sets
@@ -232,22 +228,22 @@ func (p directPort) writeSend() {
 	handOver := goTo(p.objectName("hand_over"))
 	addRule(count(p.objectName("in")))
 	if p.AffinityTimeout > 0 {
-		// With session affinity, the flow table also has an entry for each client IP, so that the client's next flow finds the same node. Write
-		// that entry. clientHash overwrites the packet's hash, so the second rule restores the flow's hash.
+		// With session affinity, the flow table also has an entry for each client IP, so that the client's next flow finds the same node. The
+		// first rule writes that entry. For that, clientHash replaces the packet's hash by a hash of the sender's address alone. The second rule
+		// restores the flow's hash, which covers the address and the port.
 		addRule(p.nodeIsReady(), p.clientHash(p.sender()), p.recordFlow(max(p.AffinityTimeout, p.idleTimeout())))
 		addRule(p.flowHash(p.sender()))
 	}
 	if p.Transport == model.TCP {
-		// nft refuses to load a saved rule set if an entry has more time left than the timeout with which it was created. That would happen if a
-		// SYN created the entry with briefTimeout, and the next packet extended it to openTimeout. So the rules for a closing connection and for
-		// a new one call recordFlow twice. The first call creates the entry with openTimeout, and the second cuts its remaining time to
-		// briefTimeout.
+		// A connection that is opening or closing should expire after briefTimeout, and an open one after openTimeout. But an entry must never
+		// have more time left than the timeout with which it was created, or nft refuses to load a saved rule set. So two of the rules call
+		// recordFlow twice: the first call creates the entry with openTimeout, and the second cuts its remaining time to briefTimeout.
 		hasFINOrReset := tcpFlags(finFlag|resetFlag, expr.CmpOpNeq, 0)
 		isClosing := inSet(loadHash(), p.objectName("closing"))
 		addRule(hasFINOrReset, p.changeClosingSet(unix.NFT_DYNSET_OP_UPDATE, briefTimeout))
 		addRule(isClosing, p.recordFlow(openTimeout), p.recordFlow(briefTimeout),
 			p.changeClosingSet(unix.NFT_DYNSET_OP_UPDATE, briefTimeout), handOver)
-		addRule(syn(expr.CmpOpEq), p.recordFlow(openTimeout), p.recordFlow(briefTimeout), handOver)
+		addRule(syn(expr.CmpOpEq), p.recordFlow(openTimeout), p.recordFlow(briefTimeout), handOver) // the SYN that opens a connection
 	}
 	addRule(p.recordFlow(p.idleTimeout()), handOver)
 	addRule(count(unrecordedCounter), handOver) // reached only if the flow table is full
@@ -271,14 +267,15 @@ func (f family) hopLimitOffset() uint32 {
 	return 7
 }
 
-// writeKnown writes the fast path for flows that are in the flow table. It runs before connection tracking.
-func (p directPort) writeKnown() {
+// writeFastPath writes the chain "known", for flows that are in the flow table. It runs before connection tracking.
+func (p directPort) writeFastPath() {
 	addRule := p.newChain("known")
 	if p.Restricted { // only the clients in the set "sources" may connect
 		// The verdict accept only ends the fast path. The packets of other clients then reach the service's filter chain, which drops them.
 		addRule(notInSet(p.loadIP(source, regFirst), p.objectName("sources")), accept())
 	}
-	// A TCP connection stays on its node, and a SYN takes the slow path. A UDP flow stays only while its node is ready.
+	// A TCP connection stays on its node. syn(expr.CmpOpNeq) leaves out the opening SYN, which takes the slow path. A UDP flow stays on its
+	// node only while that node is ready.
 	if p.Transport == model.TCP {
 		addRule(syn(expr.CmpOpNeq), p.flowHash(p.sender()), lookupNode(p.objectName(flowsMap)), goTo(p.objectName("send")))
 	} else {
@@ -286,10 +283,12 @@ func (p directPort) writeKnown() {
 	}
 }
 
-// writeNodeChoice writes the chain "direct", the slow path, which picks a node. It tries the flow table, then the pins, and then the slot
-// that the packet's hash selects. Some packets return to the service's filter chain instead, and use NAT. These are the packets of
-// connections that began with NAT, the packets of clients on this host, and new flows while no node is ready.
-func (p directPort) writeNodeChoice() {
+// writeSlowPath writes the chain "direct", which picks a node. It tries the flow table, then the pins, and then the slot that the packet's
+// hash selects.
+//
+// Three kinds of packets return to the service's filter chain instead, and use NAT: those of connections that began with NAT, those of
+// clients on this host, and those of new flows while no node is ready.
+func (p directPort) writeSlowPath() {
 	const confirmed = 1 << 3 // IPS_CONFIRMED: conntrack already tracks the connection, so it began with NAT.
 	addRule := p.newChain("direct")
 	send := goTo(p.objectName("send"))
@@ -317,32 +316,32 @@ func (p directPort) writeNodeChoice() {
 	if p.AffinityTimeout > 0 {
 		addRule(p.deleteFlow(), p.clientHash(p.sender()))
 	}
-	// pick adds a rule that sends the packet if the given lookup yields a ready node. The lookup may have used the client's hash or a slot
-	// number, so the rule restores the flow's hash before it goes to "send".
-	pick := func(node part) { addRule(node, p.nodeIsReady(), p.flowHash(p.sender()), send) }
-	pick(lookupNode(p.objectName(flowsMap)))
+	// sendIfReady adds a rule that sends the packet if the given lookup yields a ready node. The lookup may have replaced the packet's hash by
+	// the client's hash or by a slot number. So the rule computes the flow's hash again, under which "send" records the flow.
+	sendIfReady := func(node part) { addRule(node, p.nodeIsReady(), p.flowHash(p.sender()), send) }
+	sendIfReady(lookupNode(p.objectName(flowsMap)))
 	addRule(p.deleteFlow()) // The recorded node, if any, is not ready. Delete the entry, so that "send" can record another node.
-	pick(lookupNode(p.objectName(pinsMap)))
-	pick(p.nodeBySlot(p.sender()))
+	sendIfReady(lookupNode(p.objectName(pinsMap)))
+	sendIfReady(p.nodeBySlot(p.sender()))
 }
 
 // writeError writes the chain that passes an ICMP error to the node which sent the packet quoted in the error.
 func (p directPort) writeError() {
 	addRule := p.newChain("error")
 	handOver := goTo(p.objectName("hand_over"))
-	// An ICMP error quotes the start of the node's response, so the client is the receiver of the quoted packet. q is one possible header
-	// layout of that packet. As for a client's packet, try the flow table, then the pins, and then the slot.
-	for _, q := range p.quotedPackets(p.Key) {
-		hashes := []part{p.flowHash(q.receiver)}
+	// An ICMP error quotes the start of the node's response, so the client is the receiver of the quoted packet. Each possible header layout
+	// of that packet needs its own rules. They try the flow table, then the pins, and then the slot, as for a client's packet.
+	for _, quoted := range p.quotedPackets(p.Key) {
+		hashes := []part{p.flowHash(quoted.receiver)}
 		if p.AffinityTimeout > 0 {
-			hashes = append(hashes, p.clientHash(q.receiver))
+			hashes = append(hashes, p.clientHash(quoted.receiver))
 		}
 		for _, hash := range hashes {
-			addRule(q.matches, hash, lookupNode(p.objectName(flowsMap)), handOver)
-			addRule(q.matches, lookupNode(p.objectName(pinsMap)), handOver) // reuses the hash that the previous rule has set
+			addRule(quoted.matches, hash, lookupNode(p.objectName(flowsMap)), handOver)
+			addRule(quoted.matches, lookupNode(p.objectName(pinsMap)), handOver) // reuses the hash that the previous rule has set
 		}
 		if p.slotCount > 0 {
-			addRule(q.matches, p.nodeBySlot(q.receiver), handOver)
+			addRule(quoted.matches, p.nodeBySlot(quoted.receiver), handOver)
 		}
 	}
 }

@@ -26,8 +26,7 @@ import (
 // directly. Normally the hash of a flow selects the node. A "pin" overrides that choice, so that an existing flow stays on its node
 // when the list of nodes changes.
 //
-// The type table is the nftables table of one IP family. Its methods add changes to a pending transaction, and record the first error in
-// t.err.
+// The methods of table add changes to a pending nftables transaction, and record the first error in t.err.
 
 // Each service port with DSR has these nftables maps, which say to which Kubernetes node a flow goes. The maps represent a node by a
 // number. That number is called the node's mark, because the rules store it in the packet mark. The maps survive rule changes and restarts.
@@ -55,9 +54,9 @@ func (t *table) writePins(s *forward.Service) {
 	if s.Direct == nil { // the service does not use DSR
 		return
 	}
-	pins := t.pins[s.Key] // the wanted pins, from SetPins; state.pins below are those in the kernel
+	wantedPins := t.pins[s.Key] // from SetPins
 	name := serviceObjectName(s.Key, pinsMap)
-	state := t.direct[s.Key]
+	state := t.direct[s.Key] // what the kernel has
 	if state == nil {
 		state = t.initDirectState(s.Key)
 	}
@@ -65,11 +64,11 @@ func (t *table) writePins(s *forward.Service) {
 		t.ensureMark(s.Key, n.Address.Addr())
 	}
 	// The same pointer means that the pins are unchanged. Otherwise write only the difference.
-	if pins == state.pins {
+	if wantedPins == state.pins {
 		return
 	}
 	old := cmp.Or(state.pins, &dsr.Pins{}).Nodes
-	next := cmp.Or(pins, &dsr.Pins{}).Nodes
+	next := cmp.Or(wantedPins, &dsr.Pins{}).Nodes
 	var deleted, added []nftables.SetElement
 	for hash, node := range old {
 		if next[hash] != node {
@@ -92,7 +91,7 @@ func (t *table) writePins(s *forward.Service) {
 			t.err = cmp.Or(t.err, t.commitIfFull())
 		}
 	}
-	state.pins = pins
+	state.pins = wantedPins
 }
 
 // initDirectState creates a port's nodesMap and an empty pinsMap. It adopts the marks that are already in the kernel.
@@ -119,9 +118,9 @@ func (t *table) initDirectState(k forward.Key) *directState {
 
 // ensureMark returns the mark of a node, and assigns a new one if necessary. When all marks are taken it returns 0, which matches no node.
 //
-// The nftables library cannot declare the byte order of a map's values. If an administrator saves the rule set with nft and loads it again,
-// the bytes of each value are therefore reversed. To survive that, each mark is a palindrome of 4 bytes: node 1 gets 0x01000001, and node 2
-// gets 0x02000002.
+// Each mark is a palindrome of 4 bytes: node 1 gets 0x01000001, and node 2 gets 0x02000002. The reason is that the nftables library cannot
+// declare the byte order of a map's values. If an administrator saves the rule set with nft and loads it again, the bytes of each value are
+// reversed, which leaves a palindrome unchanged.
 func (t *table) ensureMark(k forward.Key, node netip.Addr) uint32 {
 	marks := t.direct[k].marks
 	if marks[node] != 0 {

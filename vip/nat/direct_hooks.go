@@ -17,12 +17,11 @@ import (
 // straight to the client. nftables passes a packet on by sending a duplicate of it. Each DSR port has its own chains. This file writes
 // the base chains, which are attached to netfilter's hooks and lead to the ports' chains.
 //
-// The type table collects the changes to the nftables table of one IP family. t.unspecified, which is 0.0.0.0 or ::, tells the family.
 // A rule consists of parts, which are matches and statements. A part that loads a value leaves it in the register regFirst for the next
 // part. For example, compare(meta(expr.MetaKeyL4PROTO, regFirst), expr.CmpOpNeq, t.icmp) is "meta l4proto != icmp".
 
 // directHooks returns the base chains, which exist only while some port uses DSR:
-//   - known is the fast path for known flows, and runs after the reassembly of fragments.
+//   - known leads to each port's fast path for known flows, and runs after the reassembly of fragments.
 //   - errors passes ICMP errors to the right node.
 //   - duplicates cleans up the duplicates of client packets that are sent to the nodes.
 func directHooks() (known, errors, duplicates *nftables.Chain) {
@@ -61,7 +60,7 @@ func (t *table) writeDirectHooks() {
 	if !t.directChanged {
 		return
 	}
-	// Remove the old base chains. unhookDirect sets the next two flags to true, so clear them afterwards.
+	// Remove the old base chains. unhookDirect records that they need rewriting. That happens below, so reset its two flags.
 	t.unhookDirect()
 	t.directChanged = false
 	t.directUnhooked = false
@@ -77,7 +76,7 @@ func (t *table) writeDirectHooks() {
 	t.writeDuplicatesHook(t.resetChain(duplicates))
 }
 
-// fillDirectMap makes directMap lead from each DSR port to its fast path. That is the port's own chain "known", not the base chain.
+// fillDirectMap makes directMap lead from each DSR port to its fast path, which is a chain such as "tcp/192.0.2.10/443/known".
 func (t *table) fillDirectMap() {
 	var elements []nftables.SetElement
 	for k := range t.direct {
@@ -97,7 +96,7 @@ func (t *table) writeDuplicatesHook(addRule func(...part)) {
 	// Skip all packets that have neither label.
 	addRule(compare(priority, expr.CmpOpNeq, nativeEndian(duplicatePriority)...),
 		compare(priority, expr.CmpOpNeq, nativeEndian(mayFragmentPriority)...), accept())
-	if t.unspecified.Is4() {
+	if t.unspecified.Is4() { // This is the IPv4 table.
 		const checksumOffset = 10 // in the IPv4 header
 		// The kernel sets DF in every duplicate. If the original lacked it, write two zero bytes over the flags and the fragment offset. On the
 		// newest kernels this rule has no effect, because they do not allow writing the IP flags.
@@ -113,9 +112,9 @@ func (t *table) writeDuplicatesHook(addRule func(...part)) {
 // writeKnownHook writes the chain that sends each packet for a DSR port to that port's fast path.
 func (t *table) writeKnownHook(addRule func(...part)) {
 	addRule(dispatch(t.loadServiceKey(destination), directMap))
-	// The next rule only keeps the kernel's log quiet. vip/pathprobe tests a node by sending it a SYN for the service address. The node's
-	// SYN-ACK comes from that address, which this host has too. The kernel would drop such a packet as a "martian", and log it if log_martians
-	// is on. The prober reads it from a packet socket, which gets packets before nftables does, so the rule can safely drop it.
+	// The next rule only keeps the kernel's log quiet. vip/pathprobe tests a node by sending it a SYN for the service address, and the node
+	// responds with a SYN-ACK from that address. This host has the same address, so the kernel would drop the packet as a "martian", and log
+	// it if log_martians is on. The rule drops the packet first. The prober still gets it, through a packet socket that runs before nftables.
 	synAck := tcpFlags(synFlag|ackFlag, expr.CmpOpEq, synFlag|ackFlag)
 	notLoopback := compare(meta(expr.MetaKeyIIF, regFirst), expr.CmpOpNeq, nativeEndian(loopbackIndex)...)
 	fromForwardedService := inSet(t.loadServiceKey(source), kernelSet) // kernelSet lists the services that the kernel forwards

@@ -51,8 +51,8 @@ type ReplyPath struct {
 // Rules manages the kernel's tables and sysctls. It is not safe for concurrent use, and all calls must come from one network
 // namespace. Its slices and arrays have IPv4 at index 0 and IPv6 at index 1.
 //
-// A table has an open netlink connection (table.conn) only while this process knows the table's content in the kernel. Calling close on a
-// table therefore makes the next Apply write it from scratch.
+// A table's netlink connection (table.conn) also serves as a flag. It is open only while this process knows what the kernel's table
+// contains. So after table.close, the next Apply writes the table from scratch.
 //
 // Rules changes two kinds of sysctls: IP forwarding, and conntrack's "liberal" mode, which relaxes the check of TCP sequence numbers. This
 // host needs that mode to take over a connection, because the sequence numbers have advanced while another host forwarded it.
@@ -147,11 +147,11 @@ func (r *Rules) applyFamily(i int, services map[forward.Key]*forward.Service, n 
 	// The table is needed if the family has any pooled address or service. IP forwarding is needed if a service is forwarded to backends. A
 	// service with s.Local is not forwarded, because a local process serves it.
 	needsTable := slices.ContainsFunc(n.Pooled, t.hasFamilyOf)
-	forwards := false
+	needsForwarding := false
 	for key, s := range services {
 		if t.hasFamilyOf(key.Address.Addr()) {
 			needsTable = true
-			forwards = forwards || !s.Local
+			needsForwarding = needsForwarding || !s.Local
 		}
 		if s.Local {
 			t.allowDraining(key.Address.Addr()) // The local process may still have connections after the address has moved away.
@@ -162,13 +162,13 @@ func (r *Rules) applyFamily(i int, services map[forward.Key]*forward.Service, n 
 	hasEnabledForwardingSysctls := !r.changedSysctls.Forwarding[i].equal(forwardingScope{}) // possibly in a previous process
 	wasForwarding := r.needsForwarding[i] || hasEnabledForwardingSysctls
 	if needsTable && wasForwarding {
-		forwards = true
+		needsForwarding = true
 	}
 	// The general setup must be redone if the network or the need for forwarding has changed, or if the table must be created or removed.
 	hasTable := t.conn != nil
-	needsSetup := r.lastNetwork[i] != n || r.needsForwarding[i] != forwards || needsTable != hasTable
+	needsSetup := r.lastNetwork[i] != n || r.needsForwarding[i] != needsForwarding || needsTable != hasTable
 	r.lastNetwork[i] = n
-	r.needsForwarding[i] = forwards
+	r.needsForwarding[i] = needsForwarding
 	if !needsTable {
 		if !needsSetup {
 			return nil // The table has already been removed.
@@ -210,10 +210,10 @@ func (r *Rules) configure(i int, n *Network) error {
 	routed := t.coveringRanges(n, n.Routed)
 	spread := t.coveringRanges(n, n.Spread)
 	withoutARP := t.coveringRanges(n, n.WithoutARP)
-	spreadChanged := isNewTable || !slices.Equal(t.spread, spread)
+	isNewOrSpreadChanged := isNewTable || !slices.Equal(t.spread, spread)
 	replyPathsChanged := !slices.Equal(t.replyPaths, n.ReplyPaths) || !slices.Equal(t.routed, routed) ||
 		!slices.Equal(t.withoutARP, withoutARP)
-	if spreadChanged || replyPathsChanged {
+	if isNewOrSpreadChanged || replyPathsChanged {
 		t.replyPaths = n.ReplyPaths
 		t.routed = routed
 		t.spread = spread
@@ -233,9 +233,8 @@ func (r *Rules) configure(i int, n *Network) error {
 			routing = plan
 		}
 	}
-	// Rewrite the chains that restrict forwarding and that mark packets for routing, if their inputs have changed. spreadChanged is also true
-	// for a new table, which has no such chains yet.
-	if spreadChanged || !t.forwarding.equal(nextChanges.Forwarding[i]) || !slices.Equal(t.sourceRouted, routing.networks) {
+	// Write the chains that restrict forwarding and that mark packets for routing, if the table is new or their inputs have changed.
+	if isNewOrSpreadChanged || !t.forwarding.equal(nextChanges.Forwarding[i]) || !slices.Equal(t.sourceRouted, routing.networks) {
 		t.forwarding = nextChanges.Forwarding[i]
 		t.sourceRouted = routing.networks
 		t.writeMarks()
@@ -307,8 +306,8 @@ func (r *Rules) removeFamily(i int, n *Network) error {
 	t := r.tables[i]
 	if old := r.changedSysctls.Forwarding[i]; !old.equal(forwardingScope{}) { // this package has turned forwarding on somewhere
 		s := t.forwardingSysctls()
-		// Do not simply turn forwarding off in old. If the administrator has since enabled it globally, neededScope is empty, and forwarding
-		// stays on.
+		// Turn forwarding off only where this package is still responsible for it. That may be less than old: if the administrator has since
+		// enabled forwarding globally, neededScope is empty, and forwarding stays on.
 		if err := s.set(s.neededScope(old, n.Links), n.Links, "0"); err != nil {
 			return err
 		}

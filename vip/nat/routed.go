@@ -16,9 +16,9 @@ import (
 // This file writes the chains for virtual IP addresses (VIPs) that are announced over BGP. The code calls such an address "routed". If all
 // hosts announce it at once, it is also "spread", and routers may send its packets to any host.
 //
-// An nftables rule is built from parts, each of which is a match or an action. A part loads its value into the register regFirst, where
-// the next part finds it, and regSpare holds further values. For example, ct(expr.CtKeyDST) loads a connection's original destination
-// from conntrack. t.routed and t.spread list the two kinds of addresses as ranges.
+// An nftables rule is built from parts, each of which is a match or an action. A part loads its value into the register regFirst, where the
+// next part finds it, and regSpare holds further values. For example, ct(expr.CtKeyDST) loads a connection's original destination from
+// conntrack.
 
 const (
 	classificationChain = "sort"   // see writeClassification
@@ -43,8 +43,8 @@ func (f family) coveringRanges(n *Network, selected []netip.Addr) (list []addrRa
 	for _, a := range selected {
 		wanted[a] = f.hasFamilyOf(a)
 	}
-	// Walk through all VIPs in order. A selected VIP extends the current range, unless an unselected VIP lies in between. The VIPs are those
-	// from the address pools and those from the configuration.
+	// Walk through all VIPs in order, both those from pools and those from the configuration. A selected VIP extends the current range if the
+	// VIP before it is selected too. Otherwise it starts a new range.
 	previousWanted := false
 	for _, a := range slices.SortedFunc(slices.Values(slices.Concat(n.Pooled, n.VIPs)), netip.Addr.Compare) {
 		if wanted[a] && previousWanted {
@@ -96,10 +96,9 @@ func (t *table) writeSNATToVIP() {
 	for _, addresses := range t.spread {
 		addRule(addresses.matches(ct(expr.CtKeyDST)), goTo(spreadChain))
 	}
-	// The remaining VIPs are not spread, so this host need not share their ports with other hosts. TCP may use any source port from lowestPort
-	// (16384) on. The last rule covers UDP: it sets the source address to the connection's original destination, which is the VIP, and leaves
-	// the choice of the port to the kernel.
+	// The remaining VIPs are not spread, so this host has their ports to itself. TCP may use any source port from lowestPort (16384) on.
 	addRule(protocol(unix.IPPROTO_TCP), t.snatToVIP(lowestPort, math.MaxUint16))
+	// For UDP, set only the source address, and let the kernel choose the port. The connection's original destination is the VIP.
 	addRule(ct(expr.CtKeyDST), part{&expr.NAT{Type: expr.NATTypeSourceNAT, Family: uint32(t.table.Family), RegAddrMin: regFirst}})
 }
 
@@ -140,20 +139,19 @@ func hasDrainMark(kind uint32) part {
 //   - UnknownFlow: a packet to a service port, for a connection that this host does not know.
 //   - PossibleReply: perhaps a backend's reply to a connection that another host has forwarded.
 //
-// A possible reply is not addressed to a service port, so our other rules would drop it. This chain accepts it instead. That does not open
-// a port, because vip/drain first offers the packet to the other hosts. If no host takes it and it comes back, it has to pass our other
-// rules after all.
+// The chain accepts a possible reply, although the rest of this table would drop a packet that is not addressed to a service port. That
+// opens no port, because vip/drain offers the packet to the other hosts and does not deliver it here. If no host takes it, it comes back
+// without this mark, and has to pass the rest of this table after all.
 func (t *table) writeClassification() {
 	const confirmed = 1 << 3 // IPS_CONFIRMED: conntrack has seen the connection before this packet
 	const localFlow = 0      // the mark with none of vip/drain's bits
 	addRule := t.resetChain(&nftables.Chain{Name: classificationChain})
 	returnToCaller := part{&expr.Verdict{Kind: expr.VerdictReturn}}
 	tracked := anyBit(ct(expr.CtKeySTATUS), confirmed)
-	// First the connections that conntrack knows. One that this host forwards to a backend stays here. A TCP connection that is not forwarded
-	// keeps the mark Unclassified, so that vip/drain looks for its socket. A flow of any other protocol stays here.
-	addRule(isServiceFlow(), setDrainMark(localFlow), returnToCaller)
-	addRule(tracked, protocol(unix.IPPROTO_TCP), returnToCaller)
-	addRule(tracked, setDrainMark(localFlow), returnToCaller)
+	// The first three rules are for the connections that conntrack knows.
+	addRule(isServiceFlow(), setDrainMark(localFlow), returnToCaller) // This host forwards the connection to a backend.
+	addRule(tracked, protocol(unix.IPPROTO_TCP), returnToCaller)      // Any other TCP connection stays Unclassified, for the socket lookup.
+	addRule(tracked, setDrainMark(localFlow), returnToCaller)         // A flow of any other protocol stays here.
 	// Conntrack says nothing about ICMP and untracked packets, so leave their mark alone.
 	addRule(protocol(t.icmp), returnToCaller)
 	addRule(ctState(expr.CtStateBitUNTRACKED), returnToCaller)
@@ -165,8 +163,9 @@ func (t *table) writeClassification() {
 		// The calling chain still applies the service's allow-list of client IPs, and direct server return.
 		addRule(isToService, setDrainMark(drain.UnknownFlow), returnToCaller)
 	}
-	// The packet is for no service. On a VIP from the configuration, it may still be for a local program, so keep the mark Unclassified if
-	// there is a socket. Otherwise it may be a backend's reply, if its port is one that NAT uses as a source port (lowestPort or above).
+	// The packet is for no service. On a VIP from the configuration, it may be for a local program, so it stays Unclassified if it has a
+	// socket.
 	addRule(notInSet(t.loadIP(destination, regFirst), pooledSet), hasSocket(), returnToCaller)
+	// Otherwise it may be a backend's reply, if its destination port is one that NAT uses as a source port.
 	addRule(compare(loadPort(destination, regFirst), expr.CmpOpGte, bigEndian(lowestPort)...), setDrainMark(drain.PossibleReply), accept())
 }

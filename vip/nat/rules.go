@@ -183,7 +183,7 @@ func (t *table) writeExemption() {
 	addRule(inSet(t.loadServiceKey(destination), kernelSet), setDrainMark(drain.Exempt), accept())
 	addRule(inSet(loadPortKey(destination, regFirst), kernelSet+wildcardSuffix), notInSet(t.loadServiceKey(destination), serviceSet),
 		setDrainMark(drain.Exempt), accept())
-	// Exempt possible replies from backends. If a local socket takes the packet, it is no such reply, so the first rule leaves it unmarked.
+	// Exempt possible replies from backends. A packet that has a local socket is not a backend's reply, so the first rule leaves it unmarked.
 	addRule(mayBeReply(), hasSocket(), accept())
 	addRule(mayBeReply(), setDrainMark(drain.Exempt))
 }
@@ -237,17 +237,17 @@ func (t *table) writeStrayReplies() {
 // writeIncomingScreen writes the base chain for the packets that arrive from the network.
 func (t *table) writeIncomingScreen() {
 	addRule := t.resetBaseChain("screen", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, afterConntrack)
-	// VIPs that are announced over BGP use a third mark. vip/drain gives their packets the mark Unclassified, and classificationChain may
-	// replace it, depending on whether conntrack knows the packet's connection.
+	// For a VIP that is announced over BGP, vip/drain gives each packet the preliminary mark Unclassified. classificationChain may replace
+	// that mark, depending on whether conntrack knows the packet's connection.
 	addRule(hasDrainMark(drain.Unclassified), part{&expr.Verdict{Kind: expr.VerdictJump, Chain: classificationChain}})
 	// Replies are not filtered here, and the chain "count_replies" counts them.
 	addRule(isReply(), accept())
 	addRule(isServiceFlow(), dispatch(t.loadServiceKey(destination), screenMap)) // the common case: a flow that is forwarded already
 	t.preferLocalListeners(addRule)
 
-	// Suppose that a local process listens on the VIP itself. vip/drain then finds the listening socket and keeps the packet, even if the
-	// packet belongs to a connection of the previous host. Conntrack can recognize such a packet: it is not a SYN, but its flow is unknown.
-	// markForeign adds a rule that marks it as Foreign. Its argument selects the destinations on which a local process may listen.
+	// If a local process listens on the VIP itself, vip/drain finds that listening socket for every packet, and would keep even the packets of
+	// the previous host's connections. Conntrack can tell those apart: they are not SYNs, but their flow is unknown. markForeign adds a rule
+	// that marks such packets as Foreign. mayHaveListener selects the destinations to which the rule applies.
 	isUnknownFlow := ctState(expr.CtStateBitNEW | expr.CtStateBitINVALID)
 	markForeign := func(mayHaveListener part) {
 		notForwardedByKernel := notInSet(t.loadServiceKey(destination), kernelSet)
@@ -305,8 +305,9 @@ func (t *table) writeSource(replyPaths []ReplyPath) {
 	masquerade := part{&expr.Masq{}}
 	t.addEventMaskRule(addRule, openEvents, isServiceFlow(), opensTCP()) // avoids needless conntrack events
 	addRule(isServiceFlow(), isLocal(source, expr.CmpOpEq), masquerade)  // the client is this host itself
-	// The service's chain "pick" sets the bit Active in the conntrack mark if the connection is to a VIP and may use it as its source.
-	// Looking up the VIP in a set here would be more direct, but the nftables library encodes that in a form that crashes "nft list".
+	// Masquerade the connections without the bit Active in their conntrack mark. The service's chain "pick" sets that bit if the connection is
+	// to a VIP, and may use the VIP as its source. The bit stands in for looking up the VIP in a set here, which the nftables library would
+	// encode in a form that crashes "nft list".
 	activeBit := masked(ct(expr.CtKeyMARK), nativeEndian(conntrack.Active), nativeEndian(0))
 	notActive := compare(activeBit, expr.CmpOpEq, nativeEndian(0)...)
 	addRule(isServiceFlow(), notActive, masquerade)

@@ -32,9 +32,9 @@ const (
 	// hashSeed is the seed of the hash that chooses a backend. It must be the same on all hosts and in all releases, so that every host
 	// chooses the same backend for a connection.
 	hashSeed = 0x68676c34
-	// A slot is a hash bucket that maps to one backend. A service's slots are numbered from firstSlot on. The rules store a packet's slot
-	// number in its priority field. Linux traffic control (tc) reads that field as a class ID, so firstSlot is a class ID that is unlikely to
-	// be in use.
+	// A slot is a hash bucket that maps to one backend. A service's slots have the numbers firstSlot, firstSlot+1 and so on. The numbers do
+	// not start at 0, because the rules keep a packet's slot number in the field "meta priority". Linux traffic control (tc) reads that field
+	// as a class ID, so the numbers must be class IDs that are unlikely to be in use.
 	firstSlot = 0x68670000
 	// maxClients limits the session affinity entries of a service. Further clients get a backend by the hash of their address.
 	maxClients = 1 << 16
@@ -98,7 +98,7 @@ type installedService struct {
 // writeService adds or replaces the rules of a service. It keeps the service's counters and session affinity entries.
 func (t *table) writeService(s *forward.Service) {
 	old := t.services[s.Key]
-	// If only the backends (peers) have changed, the rules stay, and only the slots are updated.
+	// If only the backends (peers) have changed, the rules stay, and only the slots are updated. The test is false if old.Service is nil.
 	if s.EqualExceptPeers(old.Service) && s.SlotCount() == old.SlotCount() {
 		t.writeSlots(s, old.Slots())
 		t.services[s.Key] = installedService{Service: s, sets: old.sets}
@@ -216,7 +216,9 @@ func lastAddress(p netip.Prefix) netip.Addr {
 func (t *table) writePick(s *forward.Service) []string {
 	addRule := t.resetChain(&nftables.Chain{Name: serviceObjectName(s.Key, "pick")})
 	if s.Local { // a local process serves the port, so there is nothing to translate
-		addRule(t.recordPort(portsBeforeFirewall)) // Another set records the port after the host's firewall, which reveals blocked ports.
+		// Record that this port has received a connection. A later chain records the same after the host's firewall, so a comparison of the two
+		// sets reveals blocked ports.
+		addRule(t.recordPort(portsBeforeFirewall))
 		addRule(count(serviceObjectName(s.Key, "connections")), accept())
 		return nil
 	}
@@ -225,9 +227,9 @@ func (t *table) writePick(s *forward.Service) []string {
 
 	// Set the bit conntrack.Mark, which identifies the connection as headgate's.
 	addRule(count(serviceObjectName(s.Key, "connections")), markFlow(conntrack.Mark))
-	// The bit conntrack.Active is read later, by the chain that chooses the source address (writeSource). A connection with the bit may reach
-	// its backend with the virtual IP address as its source. Any other connection gets the host's own address. So to implement Masquerade, it
-	// is enough to leave the bit unset.
+	// The bit conntrack.Active allows a connection to reach its backend with the virtual IP address as its source. A later chain, written by
+	// writeSource, gives every connection without the bit the host's own address. A service with Masquerade asks for just that, so its
+	// connections do not get the bit.
 	if !s.Masquerade {
 		addRule(t.destinationIn(allVIPsSet), markFlow(conntrack.Active))
 	}

@@ -66,13 +66,14 @@ func (f family) forwardingSysctls() forwardingSysctls {
 	return forwardingSysctls{conf: "ipv6/conf/"}
 }
 
-// neededScope returns the scope in which this package is responsible for forwarding. That is everywhere it has turned forwarding on before
-// (old), and everywhere forwarding is still off. The scope is empty if the administrator has enabled forwarding globally, because the host
-// is then meant to be a router.
+// neededScope returns where this package is responsible for forwarding. That is wherever forwarding is still off, and wherever this package
+// has turned it on earlier (old). The result is empty if the administrator has enabled forwarding globally, because the host is then meant
+// to be a router.
 func (s forwardingSysctls) neededScope(old forwardingScope, links []net.Interface) forwardingScope {
 	if sysctl(s.conf+"all/forwarding") != "0" {
-		// Forwarding is on globally, so find out who has turned it on. Writing all/forwarding also sets default/forwarding to 1. When this
-		// package does that (setGlobal), it restores default/forwarding to 0 afterwards. So a value of 1 means that it was the administrator.
+		// Forwarding is on globally. That remains this package's responsibility only if it has turned the setting on (old.All), and the
+		// administrator has not done the same since. default/forwarding shows the difference: the kernel sets it to 1 together with
+		// all/forwarding, and only this package (setGlobal) puts it back to 0.
 		return forwardingScope{All: old.All && sysctl(s.conf+"default/forwarding") == "0"}
 	}
 	if s.perInterface == "" { // the kernel can only enable forwarding globally
@@ -140,12 +141,12 @@ func (r *Rules) SettingsChanged() bool {
 		}
 		s := t.forwardingSysctls()
 		links := r.lastNetwork[i].Links
-		// With an empty old scope, neededScope returns only the places where forwarding is currently off. isOff is true if there are any.
-		isOff := !s.neededScope(forwardingScope{}, links).equal(forwardingScope{})
+		// With an empty old scope, neededScope returns just the places where forwarding is off.
+		isOffSomewhere := !s.neededScope(forwardingScope{}, links).equal(forwardingScope{})
 		// t.forwarding is the scope that was last applied. The needed scope changes, for example, if the administrator enables forwarding
 		// globally.
 		scopeChanged := !s.neededScope(t.forwarding, links).equal(t.forwarding)
-		if isOff || scopeChanged {
+		if isOffSomewhere || scopeChanged {
 			return true
 		}
 		if sysctl(liberalKey) == "0" || t.sourceRoutingChanged(r.lastNetwork[i]) {

@@ -17,12 +17,12 @@ import (
 // address (VIP), such as "from 203.0.113.0/24 lookup 100". The kernel routes a packet before NAT rewrites its source address, which causes
 // two problems.
 //
-// When a reply is routed, its source is still the pod's address and not the VIP, so the rule does not match it. Replies that will get such
-// a VIP as their source therefore get a packet mark. The rule gets a twin, which is a copy that matches this mark instead of the source:
-// "fwmark <the network's mark> lookup 100".
+// First, when a reply is routed, its source is still the pod's address and not the VIP, so the rule does not match it. To fix that,
+// nftables marks the replies of VIPs in that network. The rule gets a "twin", a copy that matches this mark instead of the source: "fwmark
+// <the network's mark> lookup 100".
 //
-// A request from a client in that network does match the rule, which would route it away from the pod. Such requests get another mark,
-// and a jump rule lets them skip the administrator's rule: "fwmark <requestMark> goto <the priority of the next rule>".
+// Second, a request from a client in that network does match the rule, which would route it away from the pod. Such requests get another
+// mark, and a "jump" lets them skip the administrator's rule: "fwmark <requestMark> goto <the priority of the next rule>".
 
 const (
 	// headgateRuleProtocol is the protocol number that identifies the twins and jumps as headgate's. The IP routes of headgate use it too.
@@ -40,7 +40,7 @@ func networkMark(number int) uint32 { return markBits | uint32(number)<<networkS
 
 // sourceRouting is the plan of the changes that the host's routing rules need for one address family.
 type sourceRouting struct {
-	// networks lists the source networks of rules that contain a VIP, with the most specific network first.
+	// networks lists each network that contains a VIP and is the "from" of a routing rule. The most specific network comes first.
 	networks        []netip.Prefix
 	toAdd, toDelete []netlink.Rule // the twins and jumps to add, and to delete
 }
@@ -75,7 +75,7 @@ func (f family) planSourceRouting(n *Network) (sourceRouting, error) {
 	// has the mark of the /24, but both rules must apply to it. So a rule needs one twin for each network that it covers.
 	for _, r := range rules {
 		for number, network := range plan.networks {
-			if from := sourceOf(r); from.Bits() <= network.Bits() && from.Contains(network.Addr()) {
+			if from := sourceOf(r); from.Bits() <= network.Bits() && from.Contains(network.Addr()) { // the rule covers the whole network
 				plan.ensureMarkRule(r, networkMark(number))
 			}
 		}
@@ -85,9 +85,11 @@ func (f family) planSourceRouting(n *Network) (sourceRouting, error) {
 	return plan, nil
 }
 
-// planJumps plans a jump over each sequence of rules that match only by a source in s.networks. rules must be sorted by priority. For
-// example, suppose that two such rules have the priorities 100 and 101, and the next rule has 32766. The jump then gets the priority 99,
-// and goes to 32766. A jump can only skip whole priorities, so a rule is not skipped if an unrelated rule has the same priority.
+// planJumps plans a jump over each run of consecutive rules such as "from 203.0.113.0/24 lookup 100": rules whose source overlaps one of
+// s.networks, and that have no other condition. rules must be sorted by priority.
+//
+// For example, two such rules have the priorities 100 and 101, and the next rule has 32766. The jump then gets the priority 99, and goes to
+// 32766. A jump can only skip whole priorities, so a rule is not skipped if an unrelated rule has the same priority.
 func (s *sourceRouting) planJumps(rules []netlink.Rule) {
 	mustNotSkip := map[int]bool{0: true} // there is no room for a jump before priority 0
 	for _, r := range rules {
@@ -195,7 +197,7 @@ func (t *table) writeRoutingMarks() {
 // packets by them. The rule belongs in a chain that sees only the connections of services.
 func (t *table) unmarkRouted(addRule func(...part)) {
 	if len(t.sourceRouted) > 0 {
-		// Match if mark &^ networkBits == markBits. The last argument of masked is an XOR operand, which is not needed here.
+		// Match if mark &^ networkBits == markBits. masked(value, mask, xor) computes (value & mask) ^ xor.
 		markWithoutNetwork := masked(meta(expr.MetaKeyMARK, regFirst), nativeEndian(^uint32(networkBits)), nativeEndian(0))
 		hasRoutingMark := compare(markWithoutNetwork, expr.CmpOpEq, nativeEndian(markBits)...)
 		addRule(hasRoutingMark, setMark(0))

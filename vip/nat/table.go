@@ -47,11 +47,11 @@ type table struct {
 	err             error // the first error in the pending transaction
 
 	handle      uint64                           // the kernel's handle of the table that this process has written
-	loading     bool                             // the base chains exist, but not all services yet
+	loading     bool                             // the first update is still under way, so some services may be missing
 	services    map[forward.Key]installedService // the services whose rules are in the kernel
 	setContents map[string]map[string]bool       // the keys that replaceSet has last written, by set name
-	// drainable holds the addresses whose packets vip/drain may pass to another host. It never shrinks, because connections are drained for a
-	// while after their service has been removed.
+	// drainable holds the addresses, as raw bytes, whose packets vip/drain may pass to another host. It never shrinks, because connections are
+	// drained for a while after their service has been removed.
 	drainable  map[string]bool
 	forwarding forwardingScope // where this package has turned IP forwarding on
 	replyPaths []ReplyPath     // the interfaces whose backends can reply to a virtual IP, so that it can be the NAT source
@@ -248,7 +248,8 @@ func (t *table) updateServices(services map[forward.Key]*forward.Service) error 
 			continue
 		}
 		t.writeService(s)
-		if known && HasAffinity(s) { // Only a service that was already in the kernel can have clients that are tied to former backends.
+		// Session affinity ties clients to backends, which this change may have removed. A new service has no such clients yet.
+		if known && HasAffinity(s) {
 			changedWithAffinity = append(changedWithAffinity, s)
 		}
 		if err := t.commitIfFull(); err != nil {
@@ -267,7 +268,7 @@ func (t *table) updateServices(services map[forward.Key]*forward.Service) error 
 	t.refillAffinityChain()
 	t.writeDirectHooks()
 	if t.loading {
-		// Until now, a SYN to a port without a service was dropped, because the service might still be loaded. From now on it gets a reset.
+		// While services were missing, a SYN to a port without a service was dropped. All are written at this point, so it gets a reset instead.
 		t.loading = false
 		t.writeClosed()
 	}

@@ -83,8 +83,8 @@ Exit codes:
 	return cmd
 }
 
-// convertFlags holds the flags of `headgate migrate`. Lower-case fields, such as f.inPlace and f.set, hold raw flag values. The method run
-// derives from them the capitalized fields, such as f.InPlace and f.Set, which belong to the embedded options of the converter.
+// convertFlags holds the flags of `headgate migrate`, and the converter's options. Some values exist in both forms. For example, f.gateway
+// is the text of --gateway, and f.Gateway is the parsed option.
 type convertFlags struct {
 	convert.Options
 	// migrationFlags holds the flags that all migrate commands share, such as --kubeconfig, --set and --accept.
@@ -125,9 +125,8 @@ func (f *convertFlags) run(cmd *cobra.Command, paths []string) error {
 	if err != nil {
 		return cli.UsageError(err)
 	}
-	// Collect the input from the files, and then from the cluster. If a file uses a template variable that has no value, Read puts a
-	// placeholder in its place. Read returns a strings.Replacer, with which the converter turns the placeholders in its output back into
-	// variables.
+	// Collect the input from the files, and then from the cluster. Read replaces each variable without a value, such as ${DOMAIN}, by a
+	// placeholder. The converter uses f.Restore to turn the placeholders in its output back into those variables.
 	input := framework.NewInput(f.Products)
 	f.Restore = files.Read(input)
 	// Pass the flags --set and --accept on to the converter's options.
@@ -140,7 +139,8 @@ func (f *convertFlags) run(cmd *cobra.Command, paths []string) error {
 			return err
 		}
 	}
-	// Add the Helm values that Helm releases reference, and then the values files that no object references.
+	// Helm values can configure the old gateway. Add those that a Helm release takes from a file or a ConfigMap, and then the values files
+	// that users pass to Helm by hand.
 	files.InlineValues(input)
 	files.AddUnreferencedValues(input, f.Products)
 	result, err := convert.Run(cmd.Context(), input, f.Options)
@@ -149,7 +149,8 @@ func (f *convertFlags) run(cmd *cobra.Command, paths []string) error {
 	} else if err != nil {
 		return cli.UsageError(err)
 	}
-	// writeResults saves these two values with the output files, so that a later run can tell the user's edits from generated text.
+	// writeResults saves the generated objects, so that a later run can tell the user's edits from generated text. It also saves the reasons
+	// why routes fail closed, because a later run drops an edit that reopens a route if that route has gained a new reason.
 	f.generatedObjects = result.Objects
 	f.closingCauses = outputdir.ClosingCausesOf(result.Routes)
 	// Merge the user's edits of an earlier objects.yaml into the new one.

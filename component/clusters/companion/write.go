@@ -53,11 +53,12 @@ func (r *Reconciler) reconcile(ctx context.Context, key snapshot.Key, e *entry) 
 	if original != nil && original.DeletionTimestamp != nil {
 		return nil // the garbage collector removes the companion
 	}
-	// ports has each port that the companion has or needs. The value says whether the port is marked as unused.
+	// ports has the companion's existing ports and the needed ports. The value is true for a port that is marked as unused.
 	ports := keptPorts(existing, e.Needed)
-	// A port is removed in two steps, so that other hosts can object. retireUnneededPorts first marks a port that has not been needed for the
-	// duration Linger. If no host clears the mark within that duration again, it deletes the port from the map. Only the leader, which the
-	// gateway hosts elect, does this, and only while its view of the cluster is up to date.
+	// A port is removed in two steps, so that other hosts can object. After waiting for at least r.config.Linger, retireUnneededPorts marks an
+	// unneeded port as unused. Any host that still needs the port clears the mark. If the mark survives a second such wait, the port is
+	// deleted from ports. Only the leader, which the gateway hosts elect, takes these steps, and only while its view of the cluster is up to
+	// date.
 	if r.isLeader.Load() && r.upToDate.Load() {
 		e.retireUnneededPorts(ports, r.config.Linger, time.Now())
 	}

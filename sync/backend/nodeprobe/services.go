@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// batchSize is the number of paths that are probed together. Two batches start per Config.Interval.
-	// That limits the cost in a large cluster, where each Service is then probed less often.
+	// batchSize is the number of Service ports that are probed together. Two batches start per Config.Interval. That limits the cost in a
+	// large cluster, where each Service is then probed less often.
 	batchSize = 64
 	// healthyIntervals is the number of intervals between two probes of a Service that responds.
 	healthyIntervals = 3
@@ -26,9 +26,9 @@ const (
 // Services detects Services whose pods this host cannot reach, for example because of a NetworkPolicy. Its methods are safe for concurrent
 // use.
 //
-// It probes paths. A path is a Service port together with the source address of its traffic. That source is either the host's own address,
-// or a VIP, which moves between the edge hosts. One round of probes connects to a small sample of the Service's endpoints. A path whose
-// last round has failed is a "suspect". It is also "failing" once further rounds have confirmed the failure.
+// The unit of probing is a "path": a Service port together with the source address of its traffic, such as shop/web/80 from 10.0.0.2. The
+// source is either the host's own address or a VIP. One "round" connects to a small sample of the path's endpoints. A path is "failing"
+// once further rounds have confirmed a failed round.
 type Services struct {
 	config  Config
 	network network
@@ -60,8 +60,8 @@ type pathEntry struct {
 	due     time.Time            // zero for a new path, which therefore goes first
 }
 
-// NewServices returns a prober that has nothing to probe yet. It calls c.Changed when the result of Failing changes, and ignores
-// c.Rise and c.Fall.
+// NewServices returns a prober that has nothing to probe yet. It calls c.Changed when the result of Failing changes. It ignores the
+// thresholds c.Rise and c.Fall, which apply only to the probes of nodes.
 func NewServices(c Config) *Services {
 	return &Services{
 		config:  c.withDefaults(),
@@ -107,7 +107,7 @@ func (s *Services) collect(keep func(reach.ServiceVerdict) bool) []reach.Service
 
 // Run probes until ctx ends. It sets no timer while there is nothing to probe.
 func (s *Services) Run(ctx context.Context) error {
-	var current *reach.ServiceProbes
+	var synced *reach.ServiceProbes
 	for {
 		// Wait for the next batch if there are paths, and otherwise for a call of Set. Only one of the two channels is set. The other stays nil,
 		// and so never fires.
@@ -124,11 +124,11 @@ func (s *Services) Run(ctx context.Context) error {
 		case <-pathsAdded:
 		case <-nextBatchDue:
 		}
-		if wanted := s.wanted.Load(); wanted != current {
-			current = wanted
+		if wanted := s.wanted.Load(); wanted != synced {
+			synced = wanted
 			s.syncEntries(wanted)
 		}
-		s.probeBatch(ctx, current)
+		s.probeBatch(ctx, synced)
 		s.publish()
 	}
 }
@@ -157,19 +157,19 @@ func (s *Services) syncEntries(wanted *reach.ServiceProbes) {
 // nextBatch picks the most overdue paths. Paths whose last round failed go first, so that a failure is confirmed quickly. They get at most
 // half of the batch, so that many blocked Services cannot crowd out the other paths.
 func (s *Services) nextBatch(now time.Time) []*pathEntry {
-	var suspects, others []*pathEntry
+	var failedLastRound, others []*pathEntry
 	for _, e := range s.entries {
 		if e.due.After(now) {
 			continue
 		}
 		if e.monitor.LastRoundFailed() {
-			suspects = insertIfAmongMostOverdue(suspects, e, batchSize/2)
+			failedLastRound = insertIfAmongMostOverdue(failedLastRound, e, batchSize/2)
 		} else {
 			others = insertIfAmongMostOverdue(others, e, batchSize)
 		}
 	}
-	room := batchSize - len(suspects)
-	return append(suspects, others[:min(len(others), room)]...)
+	room := batchSize - len(failedLastRound)
+	return append(failedLastRound, others[:min(len(others), room)]...)
 }
 
 // insertIfAmongMostOverdue inserts an entry into a list that is sorted by due time and has at most limit entries.
@@ -230,8 +230,8 @@ func (s *Services) prepareRound(
 
 // runRound probes a path and schedules its next round. If the first target responds, that usually takes a single connection.
 //
-// Otherwise it tries the other targets, and also a port on each pod on which nothing listens, as a control experiment. If that
-// "control" port responds with a TCP reset, packets do reach the pod, and only its application port is not responding.
+// Otherwise it tries the other targets. It also connects to each pod's "control port", a port on which nothing listens. A TCP reset from
+// that port proves that packets reach the pod, so that only the application is not responding.
 func (s *Services) runRound(ctx context.Context, entry *pathEntry, round reach.ServiceRound, started time.Time) {
 	var targets, controls []netip.AddrPort
 	for _, p := range round.Sample {

@@ -59,8 +59,8 @@ func (t *tunnel) run(ctx context.Context) {
 	_ = tlsConn.CloseWrite() // sends TLS close_notify
 	_ = t.CloseWrite()       // sends TCP FIN
 	// The decrypting direction may still carry data, so the deferred calls must not close the sockets yet. Wait until the plaintext socket
-	// hangs up. That happens when the goroutine above has called CloseWrite, or when the stream process closes its end. decrypting.Wait would
-	// miss the second case while the goroutine waits for data from a silent TLS peer.
+	// hangs up, which has two possible causes: the goroutine above has finished, or the stream process has closed its end. Waiting for the
+	// goroutine would not be enough, because in the second case it may be blocked on a silent TLS peer.
 	if raw, err := t.plain.SyscallConn(); err == nil {
 		_ = raw.Read(hungUp) // reads no data: it calls hungUp whenever the socket becomes readable, until hungUp returns true
 	}
