@@ -29,7 +29,7 @@ type loopBuilder struct {
 	apiServers     func() []netip.Addr
 	edge           *edgeHosts           // the other gateway hosts
 	reachability   *podreach.Manager    // nil if pods are neither routed nor probed
-	kernel         *forwarding.Client   // nil if the kernel forwards no TCP or UDP ports
+	kernel         *forwarding.Client   // the client of the VIP process; nil if the kernel forwards no TCP or UDP ports
 	reach          reach.Options        // the settings for reaching pods
 	configMap      configMapState       // the settings and problems of the ingress-nginx ConfigMap
 	components     *component.Set       // optional features, which may add to a build's result
@@ -51,7 +51,7 @@ func (b *loopBuilder) withOptions(o compose.Options) *loopBuilder {
 
 // Build implements the loop's Builder.
 func (b *loopBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result {
-	// After a panic, start over with empty caches.
+	// After a panic, start over with a new Builder, whose caches are empty.
 	if b.unfinished {
 		b.Builder = b.WithOptions(b.options)
 	}
@@ -62,7 +62,7 @@ func (b *loopBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result
 		b.ForbidBackendAddresses(own, b.apiServers(), b.edge.addresses(time.Now()))
 	}
 	if b.kernel != nil {
-		// Tell the builder which ports the hosts can serve with direct server return. The client of the VIP process has these verdicts.
+		// Tell the builder which ports the hosts can serve with direct server return. The VIP process has probed that.
 		b.UseDirectVerdicts(b.kernel.Verdicts())
 	}
 	b.timer.Start(time.Now())
@@ -97,7 +97,7 @@ func (v nginxValidator) TestSettings(ctx context.Context, m *model.Model) (map[s
 	active := v.env.active.Load()
 	layout := active.layout
 	candidate := *m
-	// A private layout leaves out the public server blocks. Render them even in a private gateway, because they contain the settings to test.
+	// With Private, nginx.conf would lack the server blocks of the listeners. Always render them, because they contain the settings to test.
 	layout.Private = false
 	candidate.Listeners = slices.Clone(active.options.Listeners)
 	if v.env.isTemporary {

@@ -121,20 +121,21 @@ func (srv *apiServer) logLevel(ctx context.Context, in processInput, wanted conf
 //   - Dismiss the warning about a mass deletion that has already been applied.
 //   - Confirm that this host is meant to read another cluster than the other hosts of its group, or to lack most of their routes.
 func (srv *apiServer) accept() (result admin.Acceptance, err error) {
-	// Two methods are called acceptLosses. The syncer's method makes the loss guard apply the deletions. The method of symptoms only dismisses
-	// the warning about lost routes, and reports whether there was such a warning.
-	report := srv.syncer.acceptLosses()
+	// The syncer's acceptLosses makes the loss guard apply the deletions that it is holding back.
+	heldBack := srv.syncer.acceptLosses()
 	// Since is the time from which the deletions were held back, or zero if there were none.
-	if !report.Since.IsZero() {
-		// The routes will disappear in a moment, so also suppress the warning during the grace period.
+	if !heldBack.Since.IsZero() {
+		// The deleted routes will disappear in a moment. The symptom detector would warn about that sudden loss, so tell it to expect one.
 		srv.reporter.symptoms.acceptLosses(acceptGracePeriod)
-		return admin.Acceptance{Held: assemble.Held(report)}, nil
+		return admin.Acceptance{Held: assemble.Held(heldBack)}, nil
 	}
 	result.Endpoints = srv.components.quarantine.Accept() // the number of released endpoints
 	if result.Endpoints > 0 {
 		return result, nil
 	}
-	result.Dismissed = srv.reporter.symptoms.acceptLosses(0) // no grace period, because no further deletions are expected
+	// Dismiss the symptom detector's warning about lost routes, if there is one. The grace period is 0, because no further losses are
+	// expected.
+	result.Dismissed = srv.reporter.symptoms.acceptLosses(0)
 	// The monitor compares this host's cluster and routes with those of the other hosts.
 	if monitor := srv.components.servedState; monitor != nil && !result.Dismissed {
 		result.Group, err = monitor.Accept()

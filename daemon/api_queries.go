@@ -24,8 +24,8 @@ func (srv *apiServer) queryOperations() []api.Operation {
 	return []api.Operation{
 		api.Read("getStatus", "GET /status", "The state of this host, as `headgate status`.",
 			func(ctx context.Context, _ api.None) (admin.Status, error) {
-				// withFailures gets the status from its second argument, and adds the recently failed requests. Normalized prepares the result for
-				// JSON, for example by replacing nil lists.
+				// withFailures calls srv.reporter.status, and adds the recently failed requests to the result. Normalized prepares that for JSON, for
+				// example by replacing nil lists.
 				return srv.reporter.withFailures(ctx, srv.reporter.status).Normalized(), nil
 			}),
 		api.Read("listProblems", "GET /problems", "What is wrong with objects.", srv.listProblems),

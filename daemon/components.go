@@ -21,15 +21,15 @@ import (
 	"headgate/vip/served"
 )
 
-// components holds the daemon's optional features, such as ACME and the admission webhook. A feature that the daemon calls directly
-// also has its own field. A "private gateway" is the temporary gateway of a command such as `headgate explain`.
+// components holds the daemon's optional features, such as ACME and the admission webhook. A feature that the daemon calls directly also
+// has its own field.
 type components struct {
 	all *component.Set
 
 	acme         *acme.Manager        // nil while ACME is off
-	clusters     *clusters.Manager    // nil in a private gateway
-	home         *home.Coordinator    // tracks the home, the cluster that defines the routes; nil if objects come from files
-	servedState  *servedstate.Monitor // compares this host with the others; nil in a private gateway
+	clusters     *clusters.Manager    // nil in the temporary gateway that a command such as `headgate explain` starts
+	home         *home.Coordinator    // tracks which cluster defines the routes (the "home"); nil if objects come from files
+	servedState  *servedstate.Monitor // compares this host with the others; nil in a temporary gateway
 	quarantine   *quarantine.Guard    // keeps requests away from pod addresses that may have been reused
 	groupTraffic *traffic.Group       // the traffic statistics of all hosts
 
@@ -43,8 +43,8 @@ type components struct {
 //
 // The syncer (the reconcile loop) depends on the features, so it is created later. A feature must not call getSyncer before it is started.
 func newComponents(host *component.Host, inputs *buildInputs, stateLog *statelog.Log, getSyncer func() *syncer) *components {
-	// host gives each feature its usual access to the daemon. Three features need more, and get it from homeDependencies, servedStateAccess
-	// and quarantineAccess.
+	// Every feature accesses the daemon through host. Three features need more than that, and get extra callbacks from homeDependencies,
+	// servedStateAccess and quarantineAccess.
 	clustersComponent, clusterManager := clusters.Component(host)
 	homeComponent, homeCoordinator := home.Component(host, homeDependencies(inputs, clusterManager, getSyncer))
 	acmeComponent, acmeManager := acme.Component(host)
@@ -75,7 +75,7 @@ func newComponents(host *component.Host, inputs *buildInputs, stateLog *statelog
 		servedState:  stateMonitor,
 		quarantine:   quarantineGuard,
 		groupTraffic: groupTraffic,
-		servesACME:   acmeComponent.Layer != nil, // The feature has a Layer exactly if it adds objects, here the certificates, to snapshots.
+		servesACME:   acmeComponent.Layer != nil, // A Layer is how a feature adds objects, here certificates, to the snapshots.
 	}
 }
 

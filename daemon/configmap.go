@@ -81,24 +81,23 @@ func (ct *configTranslator) initialConfig(ctx context.Context) *activeConfig {
 // The hook applies changes to the ConfigMap, so that the settings and the objects of one snapshot take effect together.
 // It returns the snapshot to build from.
 //
-// The hook always compares the ConfigMap with active, the configuration for which the hook was made. When it finds a change, it calls
-// sy.configure, which gives the loop a new configuration and a new hook. The rest of the daemon reads the configuration from sy.env.active,
-// so the hook also stores it there.
+// Each hook belongs to one configuration, active, and compares the ConfigMap with the version that active was made from. After a change,
+// the hook gives the loop a new configuration, which comes with a new hook. It also stores that configuration in sy.env.active, where the
+// rest of the daemon reads it.
 func (sy *syncer) followConfigMap(active *activeConfig, builder *loopBuilder) reconcile.Adapt {
 	if len(sy.env.config.ConfigMaps()) == 0 {
 		return nil
 	}
 	return func(ctx context.Context, loopConfig *reconcile.Config, s *snapshot.Snapshot) (*snapshot.Snapshot, error) {
-		last := active.configMap
+		previous := active.configMap
 		// inputs is the part of the snapshot that holds the relevant ConfigMaps.
 		inputs, configMapsToWatch := configmap.Inputs(sy.env.config, s)
-		if last.hasSameInputs(inputs) {
-			// sy.env.active normally holds active already. But the hook of a newer configuration, from `headgate reload`, may have overwritten it.
-			// If nginx then rejects that configuration, the loop returns to this hook, and sy.env.active must be set back.
+		if previous.hasSameInputs(inputs) {
+			// The ConfigMaps are unchanged, so this store normally changes nothing. It matters after a `headgate reload` that nginx has rejected.
+			// The hook of the rejected configuration may have overwritten sy.env.active, and the loop has then gone back to this hook.
 			sy.env.active.Store(active)
-			// Kept holds the last good values. If a ConfigMap of TCP or UDP services is unreadable, ReplaceUnreadablePorts puts its last good
-			// version into the snapshot.
-			return last.Kept.ReplaceUnreadablePorts(s), nil
+			// Kept holds the last good values. They replace any ConfigMap of TCP or UDP services that is unreadable in the snapshot.
+			return previous.Kept.ReplaceUnreadablePorts(s), nil
 		}
 		result := sy.translator.applyConfigMap(ctx, active, inputs)
 		// Unknown is set if a ConfigMap cannot be read, and there are no earlier values to fall back to. It holds the reason.
@@ -121,7 +120,7 @@ func (sy *syncer) followConfigMap(active *activeConfig, builder *loopBuilder) re
 			names := strings.Join(sy.env.config.SettingsConfigMaps(), ",")
 			sy.env.log.Info("the ConfigMap changes settings", "configMap", names, "keys", changedKeys(active.config, next.config))
 		}
-		next.configMap = configMapState{Result: result, fileConfig: last.fileConfig, inputs: inputs, configMapsToWatch: configMapsToWatch}
+		next.configMap = configMapState{Result: result, fileConfig: previous.fileConfig, inputs: inputs, configMapsToWatch: configMapsToWatch}
 		sy.configure(loopConfig, &next, nextBuilder)
 		sy.env.active.Store(&next)
 		return result.Kept.ReplaceUnreadablePorts(s), nil
@@ -154,7 +153,7 @@ func changedKeys(from, to config.Config) []string {
 func (ct *configTranslator) applyConfigMap(ctx context.Context, active *activeConfig, inputs *snapshot.Snapshot) configmap.Result {
 	// checkTLS runs nginx only if the ciphers or curves differ from the active ones.
 	checkTLS := configmap.VerifyTLS(active.config.TLS, func(c config.Config) error { return ct.verifyTLS(ctx, c, active.layout) })
-	// Apply calls the function to validate the merged configuration. It replaces an invalid value with the last good one from Kept.
+	// Apply validates the merged configuration with the callback below. It replaces an invalid value with the last good one from Kept.
 	result := configmap.Apply(active.configMap.fileConfig, inputs, active.configMap.Kept, func(c config.Config) error {
 		return errors.Join(ct.verifyPatterns(ctx, c, active.configMap.fileConfig), checkTLS(c))
 	})
@@ -177,11 +176,11 @@ func (ct *configTranslator) verifyTLS(ctx context.Context, c config.Config, layo
 	return nil
 }
 
-// verifyPatterns has the running nginx compile the regular expressions in c, and returns the first error.
+// verifyPatterns has the running nginx compile the regular expressions in c, and returns the first error. c is the merged configuration,
+// and file is the one from headgate.yaml alone.
 func (ct *configTranslator) verifyPatterns(ctx context.Context, c, file config.Config) error {
 	var regexes []string
-	// Snippets are nginx directives. file is the configuration from headgate.yaml alone, so snippets that differ from its snippets come from
-	// the ConfigMap. Check only those.
+	// Check the global snippets (nginx directives) only if the ConfigMap has changed them.
 	if s := c.GlobalSnippets; s != file.GlobalSnippets {
 		regexes = snippet.Global{HTTP: s.HTTP, Server: s.Server, Location: s.Location}.Patterns()
 	}

@@ -114,12 +114,12 @@ func (v endpointViews) View(ctx context.Context, upstream string) (luapush.Upstr
 // Overview lists all upstreams. For each upstream whose backend currently causes failures, it adds the reason.
 func (v endpointViews) Overview(ctx context.Context) (luapush.Overview, error) {
 	overview, err := v.proxy.Overview(ctx)
-	// Keep only the failures that have occurred in the last half minute (Failed), and that a backend causes. The class Fault means that
-	// something is broken, which excludes errors such as a 404.
+	// Keep only the summaries that meet three conditions. Requests have failed in the last half minute (Failed). Something is broken (the
+	// class Fault), unlike with a 404. And the cause is a backend.
 	faults := slices.DeleteFunc(v.meter.Failures(), func(s failure.Summary) bool {
 		return s.Failed == 0 || s.Class != failure.Fault || !failure.Describe(s.Reason).AboutBackend
 	})
-	faults = faults[:min(len(faults), maxRoutes)] // limits the work of the search below
+	faults = faults[:min(len(faults), maxRoutes)] // The loop below searches this list once per upstream, so keep it short.
 	for i, u := range overview.Upstreams {
 		affectsUpstream := func(s failure.Summary) bool { return symptoms.RouteUsesUpstream(s, u.Upstream) }
 		if at := slices.IndexFunc(faults, affectsUpstream); at >= 0 {

@@ -99,7 +99,7 @@ func (rp *reporter) serveGrade(w http.ResponseWriter, r *http.Request) {
 func (rp *reporter) awaitGrade(ctx context.Context, known admin.GradeReport) (report admin.GradeReport) {
 	var lastSample healthSample
 	var nextAssessment time.Time
-	for waited := false; ; waited = true { // waited is false only in the first round.
+	for hasWaitedOnce := false; ; hasWaitedOnce = true {
 		loop := rp.syncer.loop.Status()
 		// The hosts exchange summaries of the objects that they serve. finding says how this host compares with the others.
 		servedSummary, finding := rp.components.servedSummary()
@@ -107,26 +107,26 @@ func (rp *reporter) awaitGrade(ctx context.Context, known admin.GradeReport) (re
 		assessmentIsDue := time.Since(nextAssessment) >= 0
 		if sample != lastSample || assessmentIsDue {
 			lastSample = sample
-			// Subtract a small margin, or a tick that comes slightly early would put off the assessment until the following tick.
+			// The next full assessment is due in gradeInterval. Make it due a little earlier, so that a tick that comes slightly early still counts.
 			nextAssessment = time.Now().Add(gradeInterval - fastSampleInterval)
 			s := rp.statusWithoutCertificates(loop)
 			if s.Grade.IsFault() {
 				wakeup.Send(rp.grading.faulty)
 			}
-			// A host that is Preparing keeps its VIPs, but takes none from an equally healthy host.
+			// Preparing means that the host keeps its VIPs, but takes none from an equally healthy host. That applies while it opens ports, and
+			// while it does not know yet whether it lacks files that other hosts have, such as plugins (MissingFilesUnknown).
 			report = admin.GradeReport{Assessment: s.Grade, Preparing: sample.openingPorts || s.Group.MissingFilesUnknown}
-			// MissingFilesUnknown means that the host does not know yet whether it lacks files, such as plugins, that other hosts have. A daemon
-			// that has just started will probably find out soon, so assess again at the next tick.
+			// A daemon that has just started will probably learn about those files soon, so assess again at the next tick.
 			if s.Group.MissingFilesUnknown && time.Since(s.Started) < time.Minute {
 				nextAssessment = time.Time{}
 			}
 		}
-		// report.Serves is the summary of the served objects, which changes constantly in a busy cluster. If every new summary ended the long
-		// poll at once, the daemon and the VIP process would spin. So in the first round, a new summary alone does not count: the report keeps
-		// the caller's summary, unless something else has changed too.
+		// report.Serves summarizes the served objects, and changes constantly in a busy cluster. If each new summary ended the long poll at once,
+		// the daemon and the VIP process would spin. So first compare the report without the new summary. Add that summary only if something else
+		// has changed too, or if this call has already waited once.
 		report.Serves = known.Serves
 		changedBesidesSummary := !report.Equal(known)
-		if waited || changedBesidesSummary {
+		if hasWaitedOnce || changedBesidesSummary {
 			report.Serves = servedSummary
 		}
 		if !report.Equal(known) {

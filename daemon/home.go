@@ -40,11 +40,11 @@ func (sy *syncer) homeBaseline(ctx context.Context) (home.Baseline, error) {
 		return home.Baseline{}, err
 	}
 	compare := func(ctx context.Context, objects *snapshot.Snapshot, reachability *reach.Table) (diffreport.Report, *compose.Result, error) {
-		// applied.Summary holds the inputs of the current build. Compare repeats that build with the new home's objects, so it must also use the
-		// new home's table of how pods are reached.
+		// applied.Summary holds the inputs of the current build, and Compare repeats that build with the new home's objects. Two of the inputs
+		// still describe the old home, and must be replaced. The first is the table of how pods are reached.
 		applied.Summary.PodReachability = reachability
-		// Summary.Objects normally provides the last good version of a broken route. Replace it too, or a broken route in the new home would fall
-		// back to the route with the same name in the old home.
+		// The second is the objects that provide the last good version of a broken route. If they stayed, a broken route in the new home would
+		// fall back to the route with the same name in the old home.
 		applied.Summary.Objects = objects
 		return applied.Compare(ctx, objects, sy.plane.control) // plane.control is the client of nginx's control socket
 	}

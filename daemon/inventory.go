@@ -13,12 +13,9 @@ import (
 	"headgate/ops/routes"
 )
 
-// inventoryOperations returns the API operations that list what the gateway serves: routes, Gateways, pods and certificates.
-// They also list the recent changes. A "push" is a change that was sent to nginx without a reload.
-//
-// api.Read takes an operation ID, an HTTP route, a summary and a handler. The handler's input struct is filled from the request. Lists
-// embed api.Paging, which has the search words (Q), a limit and an offset. api.Paginate filters a list by these words and cuts out the
-// page. Its last argument returns the text of an item in which to search.
+// inventoryOperations returns the API operations that list what the gateway serves (routes, Gateways, pods and certificates), and the
+// recent changes. api.Read takes an operation ID, an HTTP route, a summary and a handler. The handler's input struct is filled from the
+// request.
 func (srv *apiServer) inventoryOperations() []api.Operation {
 	return []api.Operation{
 		api.Read("listRoutes", "GET /routes", "Hosts and paths, with their sources, filters, backends, traffic and problems.", srv.listRoutes),
@@ -36,16 +33,16 @@ func (srv *apiServer) inventoryOperations() []api.Operation {
 }
 
 type routesQuery struct {
-	api.Paging
-	Troubled bool   `query:"troubled" doc:"Only routes that have problems or answer 503."`
-	Sort     string `query:"sort" doc:"rate, errors or p99, the highest first. By default, hosts are sorted by name."`
+	api.Paging        // the search words (Q), a limit and an offset
+	Troubled   bool   `query:"troubled" doc:"Only routes that have problems or answer 503."`
+	Sort       string `query:"sort" doc:"rate, errors or p99, the highest first. By default, hosts are sorted by name."`
 }
 
 // routeTable returns the current routes. Until the first build, these are the routes that were restored from disk. They lack their
 // settings, so hasSettings is false then.
 func (rp *reporter) routeTable() (t routes.Table, hasSettings bool) {
-	r, hasSettings := rp.syncer.latestResult()
-	return routes.Table{Model: r.Model, Problems: r.Problems, Traffic: rp.telemetry.traffic.Route}, hasSettings
+	result, hasSettings := rp.syncer.latestResult()
+	return routes.Table{Model: result.Model, Problems: result.Problems, Traffic: rp.telemetry.traffic.Route}, hasSettings
 }
 
 func (srv *apiServer) listRoutes(_ context.Context, in routesQuery) (api.Page[routes.Route], error) {
@@ -88,8 +85,9 @@ func (srv *apiServer) getRoute(_ context.Context, in routeQuery) (routes.Detail,
 }
 
 func (srv *apiServer) listUpstreams(ctx context.Context, in api.Paging) (api.Page[backends.Upstream], error) {
-	r, _ := srv.syncer.latestResult() // the last build, or the state from disk before the first build
-	upstreams := backends.ListWorstFirst(ctx, srv.telemetry.endpointViews(), r.Model.Upstreams.Slice())
+	result, _ := srv.syncer.latestResult() // the last build, or the state from disk before the first build
+	upstreams := backends.ListWorstFirst(ctx, srv.telemetry.endpointViews(), result.Model.Upstreams.Slice())
+	// Paginate filters the list by the search words, and cuts out the page. The callback returns the text in which the words are searched.
 	return api.Paginate(in, upstreams, func(u backends.Upstream) string { return u.Upstream }), nil
 }
 
@@ -105,8 +103,8 @@ type Pods struct {
 }
 
 func (srv *apiServer) listPods(ctx context.Context, in podsQuery) (Pods, error) {
-	r, _ := srv.syncer.latestResult()
-	service, pods, err := backends.Pods(ctx, srv.telemetry.endpointViews(), r, srv.syncer.loop.Status().Objects, in.Upstream)
+	result, _ := srv.syncer.latestResult()
+	service, pods, err := backends.Pods(ctx, srv.telemetry.endpointViews(), result, srv.syncer.loop.Status().Objects, in.Upstream)
 	if err != nil {
 		return Pods{}, api.Errorf(http.StatusNotFound, "%v", err)
 	}
@@ -114,12 +112,12 @@ func (srv *apiServer) listPods(ctx context.Context, in podsQuery) (Pods, error) 
 }
 
 func (srv *apiServer) listCertificates(_ context.Context, in api.Paging) (api.Page[certificates.Certificate], error) {
-	r, _ := srv.syncer.latestResult()
+	result, _ := srv.syncer.latestResult()
 	// List the served certificates, including the generated default certificate, and the certificates that ACME manages.
-	served := certificates.List(r.Model, srv.env.machine.Certificate.NotAfter)
+	served := certificates.List(result.Model, srv.env.machine.Certificate.NotAfter)
 	all := certificates.WithACMEState(served, srv.components.managedCertificates())
 	page := api.Paginate(in, all, certificates.Use.Text)
-	return api.MapPage(page, func(u certificates.Use) certificates.Certificate { return u.Describe(r.Problems) }), nil
+	return api.MapPage(page, func(u certificates.Use) certificates.Certificate { return u.Describe(result.Problems) }), nil
 }
 
 type changesQuery struct {

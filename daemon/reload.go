@@ -65,8 +65,8 @@ func (rl *reloader) classifyChanges(next config.Config, includeFiles includedFil
 	current := rl.env.active.Load()
 	// Compare with the settings from headgate.yaml alone, without those from the ingress-nginx ConfigMap.
 	for _, key := range current.configMap.fileConfig.Changes(next) {
-		// A new kubeconfig normally needs a restart. With a list of clusters, a reload is enough: loadNext has checked that the kubeconfig names
-		// the current home, the cluster that defines the routes.
+		// A new kubeconfig normally needs a restart. A reload is enough if the old or the new configuration lists clusters (HandlesReload). In
+		// that case, loadNext has already checked that the new kubeconfig names the cluster from which the routes come at present.
 		if key.Name == "kubeconfig" && home.HandlesReload(current.configMap.fileConfig, next) {
 			key.Change = config.ByReload
 		}
@@ -105,7 +105,8 @@ func (rl *reloader) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 	}
 	includeFiles := rl.translator.loadIncludesForReload(ctx, next)
 	report := rl.classifyChanges(next, includeFiles)
-	// next has only the settings of headgate.yaml. before and active are the old and the new effective configuration.
+	// The callback gets the current settings of headgate.yaml, and returns the new ones. before and active are the old and the new effective
+	// configuration, which also includes the ConfigMap and the custom nginx directives.
 	before, active, err := rl.reconfigureLoop(ctx, includeFiles, func(file config.Config) config.Config {
 		return configAfterReload(file, next) // takes from next only the keys that a reload can change
 	})
@@ -138,7 +139,8 @@ func (rl *reloader) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 func (rl *reloader) reloadVIPProcess(ctx context.Context, before, active *activeConfig, report *admin.Reconfiguration) {
 	hadVIPs := before.config.UsesVIPs()
 	if !hadVIPs {
-		// The process has had nothing to serve, so the first address pool simply makes it reinitialize itself, without a restart.
+		// A VIP process without addresses can reinitialize itself when the first address pool is added. It then rereads all its settings, so the
+		// list of keys that need its restart becomes empty.
 		report.RestartVIP = enablePoolsInVIPProcess(ctx, active.config, report.RestartVIP)
 	}
 	// reloadBGP tells the VIP process to reread its BGP settings, and reports whether the process has kept the old ones.

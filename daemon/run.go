@@ -50,9 +50,9 @@ func Run(ctx context.Context, c config.Config, opts Options) error {
 		d.reloader.saveAcceptedConfig(c)
 	}
 	d.reloader.passwords.Store(hashBGPPasswordFiles(c)) // lets a reload notice a changed BGP password
-	// The first address pool for LoadBalancer Services may have been added while the daemon was not running. If the VIP process was started
-	// without any addresses, it must then reinitialize itself. The last argument is only needed in a reload, where it lists the changed
-	// settings that wait for a restart of that process.
+	// A VIP process that was started without any addresses must reinitialize itself when the first address pool is added. That may have
+	// happened while the daemon was not running. The last argument and the result are lists for the report of a reload, and are not needed
+	// here.
 	enablePoolsInVIPProcess(ctx, c, nil)
 	d.env.log.Info("headgate starts", "version", opts.Version, "source", d.inputs.source.kind, "proxy", c.Proxy.Mode)
 	if err := d.run(ctx); err != nil {
@@ -128,15 +128,16 @@ func openWith(ctx context.Context, c config.Config, opts Options) (*daemon, erro
 // An error in one of these parts stops all of them in the same order. Optional components choose their stage, and never stop the daemon.
 func (d *daemon) run(ctx context.Context) error {
 	d.components.all.Start(ctx)
-	// Each stage has a context, and stops when it is cancelled. Only the first one is cancelled by ctx or by an error.
+	// Each stage has its own context, and stops when that is cancelled. ctx, or an error of any task, cancels only the first stage.
 	g, loopCtx := errgroup.WithContext(ctx)
 	statusCtx, stopStatus := context.WithCancel(context.WithoutCancel(ctx))
 	inputsCtx, stopInputs := context.WithCancel(context.WithoutCancel(ctx))
 	proxyCtx, stopProxy := context.WithCancel(context.WithoutCancel(ctx))
 	adminCtx, stopAdmin := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopAdmin()
-	// StartStage takes the context of a stage, the errgroup, the function that cancels the next stage, and the stage's tasks. It cancels the
-	// next stage once all tasks have returned. Runner returns a task that runs the optional components of one stage.
+	// The five calls below start the five stages. StartStage runs the tasks of a stage, which are its arguments from the fourth on. Once they
+	// have all returned, it calls its third argument, which stops the next stage. Runner returns a task that runs the optional components of
+	// one stage.
 	shutdown.StartStage(loopCtx, g, stopStatus, d.syncer.loop.Run, d.reloader.watchGeoIPDatabase, d.telemetry.meterTraffic,
 		d.reporter.notifySystemd, d.syncer.tuneGC, d.reporter.writeTrafficEvents, d.reporter.watchProcesses,
 		d.reporter.closeIdleConnectionsAfterHandover, d.components.all.Runner(component.StopFirst))

@@ -69,11 +69,12 @@ type source struct {
 }
 
 // newLossGuard wraps the source in a loss guard, which holds back mass deletions while the source seems to be faulty. The guard saves its
-// state in the given file. An "identity" is a text that tells the guard which cluster or folders the objects come from.
+// state in the given file.
 func (s *source) newLossGuard(c config.Config, file string, log *slog.Logger) *lossguard.Guard {
 	var identityOf func(*snapshot.Snapshot) string
-	// `headgate clusters home` can switch to another cluster at runtime. So take the initial identity from the kubeconfig that is really
-	// in use, and later ones from each snapshot.
+	// The guard needs the source's "identity", a text that says which cluster or folders the objects come from. For a cluster, that can change
+	// at runtime, through `headgate clusters home`. So the initial identity comes from the kubeconfig that is really in use, and identityOf
+	// derives the later ones from each snapshot.
 	if s.watcher != nil {
 		c.Kubeconfig, _ = s.watcher.Kubeconfig() // c is a copy, and SourceIdentity(c) below reads this field.
 		identityOf = func(objects *snapshot.Snapshot) string {
@@ -88,7 +89,7 @@ func (s *source) newLossGuard(c config.Config, file string, log *slog.Logger) *l
 
 // newSource returns the kind of source that the configuration selects.
 func newSource(c config.Config, version string, log *slog.Logger) (s source, err error) {
-	programmedState := newProgrammedChecker(c)
+	programmedState := newProgrammedChecker(c) // finds out whether a Gateway's address is really served, for its condition Programmed
 	switch {
 	case c.Standalone:
 		s = newStandaloneSource()

@@ -198,18 +198,18 @@ func (rp *reporter) awaitStatus(ctx context.Context) admin.Status {
 	pending = append(pending, rp.components.all.CatchUp(ctx)...)
 	loopStatus, unfinished, err := rp.syncer.loop.CatchUp(ctx)
 	addPendingIf(err != nil, "a sync run is under way")
-	addPendingIf(unfinished != "", unfinished)
+	addPendingIf(unfinished != "", unfinished) // unfinished describes the work that the pass had to postpone
 	if len(pending) == 0 && loopStatus.Ready {
 		workersCaughtUp := rp.plane.awaitWorkers(ctx, &loopStatus)
 		addPendingIf(!workersCaughtUp, fmt.Sprintf("not all workers of the proxy have reported revision %d", loopStatus.Applied))
 	}
 	addPendingIf(!rp.plane.kernel.IsAcknowledged(), "the VIP process has not acknowledged the TCP and UDP services")
 	addPendingIf(!rp.env.isTemporary && !rp.plane.relay.Condition().Current, "the stream process has not acknowledged its streams")
-	// Find out whether the VIP process has learned of the daemon's latest grade. daemonOnly has the grade that the daemon computes, and s has
-	// the grade that the VIP process reports. ctx may have ended by now, but the other processes must be queried anyway.
-	daemonOnly := rp.statusAt(loopStatus)
-	s := rp.withOtherProcesses(context.WithoutCancel(ctx), daemonOnly)
-	vipProcessIsBehind := daemonOnly.Grade.Grade == grade.Current && s.Grade.Grade == grade.Stale
+	// The VIP process may not have learned the daemon's latest grade yet. That shows if the daemon's own grade is Current (healthy), while the
+	// VIP process still reports Stale (outdated). Query the other processes even if ctx has ended by now.
+	statusOfDaemon := rp.statusAt(loopStatus)
+	s := rp.withOtherProcesses(context.WithoutCancel(ctx), statusOfDaemon)
+	vipProcessIsBehind := statusOfDaemon.Grade.Grade == grade.Current && s.Grade.Grade == grade.Stale
 	addPendingIf(vipProcessIsBehind, "the VIP process does not know yet that this host is current")
 	s.Pending = pending
 	return s

@@ -45,8 +45,8 @@ type syncer struct {
 	buildTimer symptoms.BuildTimer
 	// history lists the recent changes to nginx.
 	history *changes.History
-	// outline holds a function that returns a summary of the routes that were restored from disk. The summary is computed on the first call,
-	// and stands in for the build result after a start. outline is set to nil once the first build has been applied.
+	// outline stands in for the build result between a start and the first build. It points to a function that summarizes the routes that were
+	// restored from disk, and does that work only on its first call. outline becomes nil once the first build has been applied.
 	outline atomic.Pointer[func() *compose.Result]
 	// loaded (capacity 1) is signalled after each successful pass. tuneGC waits for the first signal, which ends the initial load.
 	loaded chan struct{}
@@ -139,7 +139,8 @@ func (sy *syncer) configure(c *reconcile.Config, active *activeConfig, builder *
 
 // afterPass runs after each successful pass of the loop. It saves the state, and notifies the components and the status writer.
 func (sy *syncer) afterPass(pass reconcile.Pass, active *activeConfig, builder *loopBuilder) {
-	sy.inputs.reachability.MarkApplied() // nginx has the new endpoints, so connections to unreachable pod networks may be aborted
+	// nginx has the new endpoints now, so any connections that still go to unreachable pod networks may be aborted.
+	sy.inputs.reachability.MarkApplied()
 	wakeup.Send(sy.loaded)
 	sy.problems.Observe(pass.Result.Problems)
 	lastGood := builder.PersistentState()

@@ -19,8 +19,6 @@ import (
 // controller becomes a class: an entry of ingressClasses in headgate.yaml, with its own addresses.
 //
 // The findings in the report have a level: Alike is a mere note, Different needs a review, and NotServed means that requests would fail.
-// addFinding takes the level, a subject, a message, and optionally shell commands that resolve the finding. setKey takes a key of
-// headgate.yaml, an explanation for the user, and the values.
 type groupMigration struct {
 	// The embedded migration holds the merged headgate.yaml and the group's report. Some settings of nginx cannot differ between classes. They
 	// come from the ConfigMap of one controller, the "primary" one, which is the controller of the embedded migration.
@@ -72,6 +70,7 @@ func (g *groupMigration) configureClasses() error {
 		return err
 	}
 	g.mergeKeys()
+	// setKey takes a key of headgate.yaml, a text that tells the user where the value comes from, and the value.
 	if name := g.controller.flag("configmap"); name != "" {
 		g.setKey("compat.ingressNginx.configMap", "the settings that nginx has only once come from "+g.controller.String(), name)
 	}
@@ -163,8 +162,8 @@ func (g *groupMigration) mergeKey(key string) {
 	case agreed:
 		g.setKey(key, origin, values[0]...)
 	case key == "sharedConfigMaps", key == "proxy.workerProcesses":
-		// Take the union of the values. For proxy.workerProcesses, that is always the single value "0" (one worker per core), because no
-		// controller derives any other value.
+		// Take the union of the values. That also works for proxy.workerProcesses, which is not a list: every controller that sets it derives the
+		// same value, "0" (one worker per core).
 		g.setKey(key, origin, sortedUnique(slices.Concat(values...))...)
 	case key == "namespaces":
 		if len(partsWithoutKey) == 0 { // a controller without the key watches all namespaces
@@ -274,8 +273,8 @@ func (g *groupMigration) mergeReport(part *migration) {
 		if at < 0 {
 			merged.Ingresses = append(merged.Ingresses, ing)
 		} else if !part.headgateServes(snapshot.Key{Namespace: ing.Namespace, Name: ing.Name}) {
-			// Two controllers serve this Ingress today, but headgate gives it only one class, and that is not the class of part. Show the verdict of
-			// part, because its clients are the ones that lose the Ingress.
+			// Two controllers serve this Ingress today, but headgate gives it only one class, and that is the other controller's. The clients of
+			// this controller (part) lose the Ingress, so show this controller's verdict.
 			merged.Ingresses[at] = ing
 		}
 	}
@@ -303,7 +302,7 @@ func (g *groupMigration) planGroup() {
 	for _, part := range g.parts {
 		comparisons = append(comparisons, part.compareCommand()+" --class "+part.class.Name)
 		if part.controller.flagEnabled("update-status") {
-			// The text is the same for all controllers, so only their commands are collected.
+			// Merge the steps of all controllers into one: its text is the same for all, and its commands (Lines) are concatenated.
 			forward, rollback := part.statusSteps()
 			statusStep = Step{Text: forward.Text, Lines: append(statusStep.Lines, forward.Lines...)}
 			statusRollback = Step{Text: rollback.Text, Lines: append(statusRollback.Lines, rollback.Lines...)}
@@ -345,15 +344,15 @@ func (m *migration) setClass() {
 			class.Aliases = append(class.Aliases, other.Name)
 		}
 	}
-	// The controller also serves the Ingresses whose annotation kubernetes.io/ingress.class equals its flag --ingress-class. Add that
-	// value as an alias of the class, except in two cases:
-	//   - The value is the default, "nginx", and no Ingress has it in that annotation.
-	//   - An IngressClass has that name. If it is this controller's, the name has been added above. If it is another controller's, the
-	//     alias would capture that controller's Ingresses, because an alias also matches spec.ingressClassName.
+	// The controller also serves the Ingresses whose annotation kubernetes.io/ingress.class equals its flag --ingress-class. So that value may
+	// have to become an alias of the class.
 	annotationClass := m.controller.class()
 	isInUse := func(ing *snapshot.Ingress) bool { return ing.Annotations[annotations.IngressClass] == annotationClass }
 	isClass := func(c *snapshot.IngressClass) bool { return c.Name == annotationClass }
+	// The default value, "nginx", matters only if some Ingress has it in that annotation.
 	isRelevant := annotationClass != defaultClass || slices.ContainsFunc(m.objects.Ingresses, isInUse)
+	// Add no alias if an IngressClass has that name. If that IngressClass is this controller's, its name has been added above. If it is
+	// another controller's, the alias would capture that controller's Ingresses, because an alias also matches spec.ingressClassName.
 	if isRelevant && !slices.ContainsFunc(m.objects.IngressClasses, isClass) {
 		class.Aliases = append(class.Aliases, annotationClass)
 	}

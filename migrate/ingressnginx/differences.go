@@ -57,7 +57,7 @@ func (m *migration) newComparison(ingresses []*snapshot.Ingress, result *compose
 		for host, path := range ingressPaths(ing) {
 			c.paths[hostAndPath{host, path.Path}] = true
 		}
-		// The migration sets IgnoreSnippets if the controller runs no snippets, so this tests whether the snippet is active today.
+		// Count a server-snippet only if ingress-nginx runs it. If the controller runs no snippets, the migration has set IgnoreSnippets.
 		if m.annotation(ing, "server-snippet") != "" && m.effective.Snippets != config.IgnoreSnippets {
 			for _, host := range ingressHosts(ing) {
 				c.snippetIngressesByHost[host] = append(c.snippetIngressesByHost[host], ing.Key)
@@ -173,8 +173,8 @@ func (c *comparison) hostDifferences(ing *snapshot.Ingress) (findings []Finding)
 	for _, host := range ingressHosts(ing) {
 		_, parentDomain, _ := strings.Cut(host, ".")
 		builtHost, built := c.builtHosts[host]
-		// In ingress-nginx, a host without a certificate uses that of its wildcard host. headgate does the same, but only within one namespace.
-		// So if a host is left without TLS although its wildcard host has TLS, the two are in different namespaces.
+		// Suppose that shop.example.com has no certificate, and *.example.com has one. ingress-nginx then uses the wildcard's certificate.
+		// headgate does so only if both hosts are in the same namespace. So if the host is left without TLS here, the namespaces differ.
 		lacksTLS := built && !builtHost.TLS && builtHost.Certificate == ""
 		wildcardHasTLS := c.builtHosts["*."+parentDomain].TLS
 		if lacksTLS && wildcardHasTLS {

@@ -154,8 +154,8 @@ func (m *migration) isExposureKnown() bool {
 	return m.exposure.service != nil || hasHostPort || m.controller.pod.Spec.HostNetwork
 }
 
-// externalPorts returns the ports through which clients reach a container port of the controller. known is false if the input does not
-// show how the controller is exposed.
+// externalPorts returns the ports through which clients reach a container port of the controller. An empty list has two meanings. If known
+// is true, clients cannot reach the port. If known is false, the input does not show how the controller is exposed.
 func (m *migration) externalPorts(protocol corev1.Protocol, containerPort string) (ports []string, known bool) {
 	if m.exposure.service != nil {
 		for _, p := range m.exposure.service.Spec.Ports {
@@ -349,8 +349,8 @@ func (m *migration) reviewPorts(flag string, protocol corev1.Protocol) {
 	if configMap == nil {
 		return
 	}
-	// Parse the entries to find their Services. The callback receives them as a Claim, which has one stream for each forwarded port. Both
-	// ConfigMaps have the same format, so udp-services can also be given to the reader as its TCP ConfigMap.
+	// Parse the entries with the daemon's own reader, to find their Services. It passes a Claim to the callback, with one stream for each
+	// forwarded port. The field TCP is used even for udp-services, because both ConfigMaps have the same format.
 	reader := services.PortMaps{TCP: key}.NewReader()
 	reader.Read(m.objects, func(_ claim.Key, entries *claim.Claim) {
 		for _, stream := range entries.Streams {
@@ -359,7 +359,7 @@ func (m *migration) reviewPorts(flag string, protocol corev1.Protocol) {
 	})
 	for _, port := range slices.Sorted(maps.Keys(configMap.Data)) {
 		clientPorts, known := m.externalPorts(protocol, port)
-		// Skip a key that is no port number, a port whose exposure is unknown, and a port that keeps its number.
+		// Skip a key that is not a port number, a port whose exposure is unknown, and a port that clients already reach under this number.
 		if _, err := strconv.ParseUint(port, 10, 16); err != nil || !known || slices.Contains(clientPorts, port) {
 			continue
 		}

@@ -22,7 +22,8 @@ func product() framework.Product {
 	p := framework.Product{
 		Name: "ingress-nginx", Charts: []string{"ingress-nginx"}, Images: []string{"ingress-nginx/controller", controllerBinary},
 	}
-	common := append(framework.Kinds(nil), framework.SecretKind()) // Without products, Kinds lists only the common kinds.
+	// framework.Kinds(nil) lists the kinds that every converter reads, except for Secrets. The product names only the kinds beyond those.
+	common := append(framework.Kinds(nil), framework.SecretKind())
 	for _, kind := range allKinds() {
 		if !slices.ContainsFunc(common, func(k framework.Kind) bool { return k.Kind == kind.Kind }) {
 			p.Kinds = append(p.Kinds, kind)
@@ -34,8 +35,9 @@ func product() framework.Product {
 // AddFiles adds to the migration's input the objects that Kustomize, Flux and Argo CD would deploy from the given files. It returns
 // the Helm releases of ingress-nginx that it has found, which the caller can pass to AddReleases.
 func (in *Input) AddFiles(files *gitops.Files) []framework.Release {
-	files.KeepVariables = true // unless the input uses Flux, an undefined ${NAME} stays as it is, because it may be a variable of nginx
-	files.ReportAllSyntaxErrors = true
+	// Leave an undefined ${NAME} as it is, because it may be a variable of nginx. The option has no effect if the input uses Flux.
+	files.KeepVariables = true
+	files.ReportAllSyntaxErrors = true // even in documents that do not look like a route or a policy
 	// frameworkInput is the input type that all converters share. Here it only collects the Helm releases, and the findings about the files.
 	frameworkInput := framework.NewInput([]framework.Product{product()})
 	// Read replaces variables such as ${DOMAIN} with placeholders, and returns the replacer that undoes this.
@@ -63,8 +65,8 @@ func (in *Input) addDocument(document gitops.Document) {
 	if document.UnreliableReason != "" && affectsRouting {
 		in.findings = append(in.findings, Finding{Level: Different, Subject: ref.String(), Message: document.UnreliableReason})
 	}
-	// If the document was generated (Built), for example by Kustomize, the line numbers of its errors match no file. Make each error point to
-	// the document's source instead.
+	// Built marks a generated document, such as the output of Kustomize. The line numbers in its errors match no file, so make each error
+	// point to the document's source instead.
 	for i := range in.parseErrors[ref] {
 		if document.Built {
 			in.parseErrors[ref][i].Origin = document.Origin
@@ -106,7 +108,8 @@ func (in *Input) AddReleases(releases []framework.Release) {
 // restoreVariables puts variables such as ${DOMAIN} back into the report and the generated files. They were replaced with placeholders
 // when the input files were read.
 func (in *Input) restoreVariables(r *Report) (*Report, error) {
-	restore := cmp.Or(in.variableRestorer, strings.NewReplacer()).Replace // If no files were read, nothing is replaced.
+	// variableRestorer is nil if no files were read. The empty replacer that stands in for it changes nothing.
+	restore := cmp.Or(in.variableRestorer, strings.NewReplacer()).Replace
 	r.Config = []byte(restore(string(r.Config)))
 	r.RBACYAML = []byte(restore(string(r.RBACYAML)))
 	// To restore the variables in all other texts of the report at once, encode the report as JSON, replace there, and decode it again.

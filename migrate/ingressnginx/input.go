@@ -151,9 +151,9 @@ func (in *Input) recordAndCheckDuplicate(ref Ref, raw manifests.Raw) bool {
 func isRelevantKind(raw manifests.Raw) bool {
 	group, _, hasGroup := strings.Cut(raw.APIVersion, "/")
 	return slices.ContainsFunc(allKinds(), func(k framework.Kind) bool {
-		// Skip the kinds that only in.networkPolicies needs, such as StatefulSets and the policies of Calico and Cilium. Of these kinds, only the
-		// standard NetworkPolicy passes. A Ref has no API group, so Calico's NetworkPolicy would otherwise look like a duplicate of a standard
-		// one with the same name.
+		// Skip the kinds that only in.networkPolicies needs, such as StatefulSets and the policies of Calico and Cilium. A Ref has no API group,
+		// so Calico's NetworkPolicy would otherwise look like a duplicate of a standard NetworkPolicy with the same name. The standard kind is
+		// the one exception, and is not skipped.
 		if k.OnlyForNetworkPolicies && k.Group != networkingv1.GroupName {
 			return false
 		}
@@ -205,8 +205,8 @@ func (in *Input) add(ref Ref, object snapshot.Object, content []byte) error {
 	}
 	switch ref.Kind {
 	case "Ingress":
-		// Keep the UID, even from a file. It shows that the Ingress already exists in a cluster, so the API server will not assign it the default
-		// IngressClass.
+		// Keep the UID, even if it comes from a file. An Ingress with a UID already exists in a cluster. One without a UID has yet to be created,
+		// and the API server will then assign it the default IngressClass if it names no class.
 		return decode(ref, content, func(o *metav1.PartialObjectMetadata) {
 			if object != nil {
 				object.Metadata().UID = string(o.UID)

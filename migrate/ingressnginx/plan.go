@@ -64,8 +64,8 @@ func (m *migration) planSideBySide(compareCommands ...string) {
 		}
 		start.Text = "Write the edge hosts and " + addresses + " into headgate.yaml, or give them by --set. " + start.Text
 	}
-	// Mention the shared key if there may be several edge hosts. Either headgate.yaml lists them in Gossip.Peers, or it has no VIP yet, and
-	// the user has just been asked to list them.
+	// Several edge hosts need a shared key. Mention it if headgate.yaml lists other hosts (Gossip.Peers), or if the text above has asked the
+	// user to list them.
 	if len(m.vips()) == 0 || len(m.file.Gossip.Peers) > 0 {
 		start.Text += " Hosts that share a VIP need the same key: make it with 'headgate gossip genkey --out " +
 			m.file.Gossip.KeyFile + "', and copy it."

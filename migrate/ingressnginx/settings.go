@@ -96,8 +96,8 @@ func (m *migration) overrideConfigMap() {
 // namespaces today.
 func (m *migration) setSharedConfigMaps() {
 	var names, origins []string
-	// Two keys of the controller's ConfigMap name further ConfigMaps with headers. Those need an entry if they are outside the watched
-	// namespaces. If m.file.Namespaces is empty, all namespaces are watched.
+	// Two keys of the controller's ConfigMap name further ConfigMaps, which hold headers. headgate must be told about such a ConfigMap if it
+	// is outside the watched namespaces. If m.file.Namespaces is empty, all namespaces are watched.
 	for _, key := range []string{"add-headers", "proxy-set-headers"} {
 		name, ok := config.ParseKey(m.configMapValue(key))
 		if ok && len(m.file.Namespaces) > 0 && !slices.Contains(m.file.Namespaces, name.Namespace) {
@@ -141,7 +141,7 @@ func (m *migration) setStatus() {
 		origin = "--update-status=false"
 	}
 	m.setKey("status.enabled", origin, "false")
-	// The cluster has several controllers, but only this one is migrated.
+	// m.class is nil if only one controller is migrated. The cluster may still have other controllers.
 	otherControllersRemain := len(m.input.controllers) != 1 && m.class == nil
 	if otherControllersRemain {
 		m.makeLeaseAndAccountUnique()
@@ -208,7 +208,7 @@ func (m *migration) applyOverrides() error {
 // renderConfig returns the text of headgate.yaml, which names the command and the controllers that it was generated from.
 func (m *migration) renderConfig() ([]byte, error) {
 	source := m.controller.String()
-	if n := len(m.report.Controllers); n > 0 {
+	if n := len(m.report.Controllers); n > 0 { // The list is filled only if several controllers are migrated together.
 		source = fmt.Sprintf("%d controllers", n)
 	}
 	text, err := m.file.Text("'headgate migrate ingress-nginx' for " + source)

@@ -191,8 +191,10 @@ func (m *migration) copySecretCommands(ing *snapshot.Ingress, r reference) []str
 // problemToFinding converts a problem into a finding. A problem that also exists under ingress-nginx, such as an expired certificate,
 // gets the level Alike, because the migration changes nothing about it.
 func (m *migration) problemToFinding(p problem.Problem) Finding {
-	// p.Missing names a referenced object that the build has not found. If the input lacks that object too, the migration has not caused the
-	// problem. If the input has it, the migration has: for example, a Service may be in a namespace that headgate would not watch.
+	// p.Missing names a referenced object that the build has not found. There are two cases:
+	//   - The input lacks the object too. Then the migration has not caused the problem, and missingObjectFinding makes it a mere note.
+	//   - The input has the object, but headgate would not see it, for example because it does not watch its namespace. That is
+	//     handled below, like any other problem.
 	isAboutReference := p.Reason == problem.BackendNotFound || p.Reason == problem.SecretNotFound || p.Reason == problem.InvalidConfigMap
 	missing := Ref{Kind: p.Missing.Kind, Key: p.Missing.Key}
 	if isAboutReference && !p.Missing.IsZero() && !m.input.seen[missing] {
@@ -300,8 +302,8 @@ func (m *migration) reviewConfigMapProblem(configMap Ref, p problem.Problem) {
 		f.Level = Alike
 		f.Lines = nil
 	}
-	// The key references another ConfigMap, which the input lacks. problemToFinding rates a missing object as Alike. Raise that to Different,
-	// because this key affects all Ingresses.
+	// Suppose that the key add-headers names another ConfigMap, which the input lacks. problemToFinding makes a missing object a mere note
+	// (Alike). Raise that to Different, because a key of the controller's ConfigMap affects all Ingresses.
 	if p.Reason == problem.InvalidConfigMap && f.Level == Alike {
 		f.Level = Different
 		f.Message = key + ": " + f.Message

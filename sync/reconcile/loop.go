@@ -38,14 +38,15 @@ type Source interface {
 }
 
 // Resolver resolves the DNS names of ExternalName Services in the background.
-// In Resolver, Providers and Checker, the method Want or SetChecks sets the items to work on, and Changed signals new results.
+// Want sets the names to resolve, Changed signals new results, and Resolutions returns them.
 type Resolver interface {
 	Changed() <-chan struct{}
 	Want(names []string)
 	Resolutions() []*snapshot.Resolution
 }
 
-// Providers fetches and refreshes the keys of identity providers. The package idp implements it.
+// Providers fetches and refreshes the keys of identity providers in the background. Want sets the providers, Changed signals new results,
+// and Known returns them. The package idp implements it.
 type Providers interface {
 	Changed() <-chan struct{}
 	Want(providers []*model.Shared, upstreams sorted.List[*model.Upstream])
@@ -83,7 +84,8 @@ type Builder interface {
 // Proxy starts and reloads nginx. *nginxproc.Proxy implements it.
 type Proxy interface {
 	Changed() <-chan struct{}
-	// Adopt takes over a running nginx. Resume does the same, but also starts nginx if the daemon manages it.
+	// Adopt takes over a running nginx. Resume does the same. If there is none and the daemon manages nginx, Resume also starts it with the
+	// nginx.conf on disk.
 	Adopt(context.Context) (running bool)
 	Resume(context.Context) (running bool, err error)
 	Apply(context.Context, nginxproc.Conf) error
@@ -134,7 +136,8 @@ type Config struct {
 	Control      Control
 	StateLog     StateLog
 
-	// Layout has the host-specific options for rendering nginx.conf. The loop sets Layout.KeepProfiles itself.
+	// Layout has the host-specific options for rendering nginx.conf. The loop itself sets its Keep fields, such as KeepProfiles, which retain
+	// the parts of nginx.conf that the old routes still need.
 	Layout nginxconf.Layout
 	// Settings and Listeners are used to start nginx from the state log, before the first build.
 	Settings  model.Settings
@@ -205,11 +208,10 @@ type Loop struct {
 	log                 *slog.Logger
 	encoder             *luastate.Encoder
 	status              atomic.Pointer[Status]
-	snapshotRequests    chan chan StateSnapshot // asks for a copy of the state; unbuffered, so that a caller knows that the loop took it
+	snapshotRequests    chan chan StateSnapshot // asks for a copy of the state; unbuffered, so a send succeeds only once the loop handles it
 	heartbeats          atomic.Uint64
-	reconfigureRequests chan reconfigureRequest // unbuffered, for the same reason
-	// catchUpRequests carries the calls of CatchUp, which waits until pending changes are applied. It is unbuffered, too.
-	catchUpRequests chan chan catchUpResult
+	reconfigureRequests chan reconfigureRequest // carries the calls of Reconfigure; unbuffered too
+	catchUpRequests     chan chan catchUpResult // carries the calls of CatchUp, which applies pending changes at once; unbuffered too
 
 	// Only Run's goroutine uses the fields below.
 	nextStatus       Status             // working copy that publish stores in status
@@ -226,7 +228,8 @@ type Loop struct {
 	failedReload     reloadBackoff      // delays another attempt after a failed reload
 	// search is the running search for faulty profiles, or nil. A search starts when nginx -t rejects a configuration.
 	search *profileSearch
-	// validatedProfiles names the profiles and TLS servers that a search has found valid, and that nginx does not run yet.
+	// validatedProfiles holds what a search has found valid, and nginx does not run yet: the names of profiles, and also the IDs of TLS
+	// servers. A TLS server is the server block of a hostname with its own TLS settings.
 	validatedProfiles     map[string]bool
 	unreachableCause      error                                   // the known cause of nginx not responding, or nil
 	firstPassWaitingSince time.Time                               // when the first pass began to wait for DNS or probes

@@ -86,8 +86,9 @@ func (l *Loop) isOtherDaemon(pusher string) bool {
 // errOtherDaemon ends a pass because another daemon pushes to the same proxy.
 var errOtherDaemon = errors.New("another daemon pushes to this proxy: run only one headgate per proxy, or give each its own runtimeDir")
 
-// detectConflict reports whether another daemon has pushed since the last poll, and starts a backoff if so. The first poll of an nginx
-// never finds a conflict, because sameNginx is false then. A push before that poll most likely came from this daemon's previous run.
+// detectConflict reports whether another daemon has pushed since the last poll, and starts a backoff if so. It never finds a conflict in an
+// nginx that the loop sees for the first time. That is intended, because the last push to such an nginx most likely came from this daemon's
+// previous run.
 func (l *Loop) detectConflict(observed luapush.State) bool {
 	sameNginx := observed.Boot == l.applied.BootID
 	hasNewPush := observed.Revision != l.applied.Revision
@@ -95,8 +96,8 @@ func (l *Loop) detectConflict(observed luapush.State) bool {
 		return false
 	}
 	l.appliedIsStale = true
-	l.applied.Known = false
-	l.applied.Revision = observed.Revision
+	l.applied.Known = false                // The other daemon has changed the objects, so they must be listed again.
+	l.applied.Revision = observed.Revision // The next poll must not count the same push again.
 	l.backOffFrom(observed.Pusher)
 	return true
 }
@@ -134,7 +135,7 @@ func (l *Loop) fetchProxyState(ctx context.Context) (luapush.State, error) {
 func (l *Loop) resync(ctx context.Context) error {
 	observed, err := l.fetchProxyState(ctx)
 	if errors.Is(err, luapush.ErrUnreachable) {
-		// Remember only whether the shared memory has turned out to be too small.
+		// Forget nginx's state, except for the fact that the last push found the shared memory full. The next start then enlarges it.
 		l.applied = plan.Applied{DictWasFull: l.applied.DictWasFull}
 		l.publish() // report the outage now, because restarting nginx may take a while
 		return ctx.Err()

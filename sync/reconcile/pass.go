@@ -24,10 +24,7 @@ import (
 // Each push is first appended to the state log on disk, from which nginx can restart without the daemon.
 //
 // l.nextStatus collects the loop's status, and publish makes it visible to other goroutines. l.applied is the loop's record of nginx's
-// state, which resync reads from nginx. Three values say how far that record can be trusted:
-//   - l.appliedIsStale is set if nginx may have changed since the record was read.
-//   - l.applied.BootID is "" if nginx did not respond.
-//   - l.applied.Known is true only if the record also lists the objects in nginx's shared memory, which a push requires.
+// state, which resync reads from nginx.
 
 // errRebuild makes the pass build and apply again, because it has learned of a new constraint.
 var errRebuild = errors.New("build again")
@@ -101,7 +98,7 @@ func (l *Loop) pass(ctx context.Context) error {
 		result = l.reloadLimiter.withWaitingProblems(result, snap)
 		result = l.withLateCheckWarnings(result, snap)
 		l.lastBuild = result
-		l.nextStatus.Objects = l.builtSnapshot // snap plus the background results, exactly as the build has used it
+		l.nextStatus.Objects = l.builtSnapshot // snap, plus the results of DNS lookups, health checks and key fetches
 		if err != nil {
 			l.nextStatus.Ready = false
 			return err
@@ -159,6 +156,7 @@ func (l *Loop) build(ctx context.Context, snap *snapshot.Snapshot) (*compose.Res
 	if err := l.refreshApplied(ctx); err != nil {
 		return nil, err
 	}
+	// Known is true only if nginx has responded, and the loop has listed the objects in its shared memory.
 	if isProxyUsable := l.applied.Known; !isProxyUsable {
 		// Only a running nginx can validate the expressions, so start it without the rules that use them.
 		if err := l.startForRegexCheck(ctx, result); err != nil {
@@ -251,8 +249,9 @@ func (l *Loop) delayFirstPass(maxWait time.Duration) bool {
 	return true
 }
 
-// refreshApplied reads nginx's actual state into l.applied, unless l.applied is current. If nginx does not respond, refreshApplied
-// tries to restart it with its old configuration.
+// refreshApplied reads nginx's actual state into l.applied, unless that record is both current and complete. Known means that it is
+// complete: it has the list of the objects in nginx's shared memory. If nginx does not respond, refreshApplied tries to restart it with its
+// old configuration.
 func (l *Loop) refreshApplied(ctx context.Context) error {
 	if !l.appliedIsStale && l.applied.Known {
 		return nil
@@ -260,6 +259,7 @@ func (l *Loop) refreshApplied(ctx context.Context) error {
 	if err := l.resync(ctx); err != nil {
 		return err
 	}
+	// BootID identifies nginx's shared memory. resync leaves it empty if nginx does not respond.
 	if nginxResponds := l.applied.BootID != ""; nginxResponds {
 		return nil
 	}
@@ -301,10 +301,11 @@ func (l *Loop) apply(ctx context.Context, result *compose.Result) (changed bool,
 		if outcome, err = l.reloadAndVerify(ctx, served, diff); err != nil {
 			return outcome.reloaded, err
 		}
-		// If nginx -t has rejected the configuration, a background search for the faulty profiles may be running. Until it ends, nginx.conf lacks
-		// the new profiles, so the hosts that need them cannot be pushed as they are. If such a host has access control or belongs to a Gateway,
-		// updateProtectedHosts gives it all its changes except the new profile. freezeWaitingHosts keeps the other such hosts at their previous
-		// version. Without a search, the two calls change nothing.
+		// The next two calls matter only if nginx -t has rejected the configuration, and a background search for the faulty profiles is running.
+		// Until that search ends, nginx.conf lacks the new profiles, so a virtual host that needs one of them cannot be pushed as it is:
+		//   - updateProtectedHosts handles the hosts that have access control or belong to a Gateway. They get all their changes except
+		//     the new profile.
+		//   - freezeWaitingHosts handles the remaining hosts. They keep their previous version.
 		served = l.updateProtectedHosts(served)
 		state := l.freezeWaitingHosts(served, l.encoder.Encode(served))
 
@@ -353,8 +354,8 @@ func (l *Loop) reloadAndVerify(ctx context.Context, m *model.Model, diff plan.Pl
 	return outcome, nil
 }
 
-// rememberServedProfiles records which profiles the pushed routes use. The next nginx.conf must keep them, because these routes stay active
-// between that reload and the following push.
+// rememberServedProfiles records which profiles the pushed routes use. The next reload must keep these profiles in nginx.conf, because
+// nginx goes on serving the routes until the push that follows that reload.
 func (l *Loop) rememberServedProfiles(desired plan.Desired) {
 	confInUse := desired.Config
 	if l.search != nil {
@@ -401,7 +402,7 @@ func (l *Loop) stateBytes(m *model.Model) int64 {
 // computeDesired returns the nginx.conf and the pushed state that nginx should have for m.
 func (l *Loop) computeDesired(m *model.Model, encoded luastate.State) (plan.Desired, error) {
 	size := l.stateBytes(m)
-	config, err := l.renderCache.Render(withDictSize(m, size), l.layout(nil)) // with only the profiles that m needs
+	config, err := l.renderCache.Render(withDictSize(m, size), l.layout(nil)) // nil adds no profiles beyond those of m
 	if err != nil {
 		return plan.Desired{}, err
 	}
@@ -421,8 +422,8 @@ func (l *Loop) computeDesired(m *model.Model, encoded luastate.State) (plan.Desi
 func (l *Loop) push(ctx context.Context, state luastate.State, delta plan.Delta) error {
 	l.revision = max(l.revision, l.applied.Revision, l.cfg.StateLog.Revision()) + 1
 	records := delta.Records(l.revision)
-	// recordPush prepares the history entry while the old objects are still known. recordCommit stores that entry.
-	recordCommit := l.recordPush(state, delta)
+	// Prepare the entry for the history of changes while the old objects are still known. It is stored once the push has succeeded.
+	storeHistoryEntry := l.prepareHistoryEntry(state, delta)
 	l.appendToStateLog(l.revision, state, records)
 	l.heartbeats.Add(1)
 	pushCtx, cancel := context.WithTimeout(ctx, callTimeout)
@@ -437,13 +438,12 @@ func (l *Loop) push(ctx context.Context, state luastate.State, delta plan.Delta)
 	l.applied.State = state
 	l.stateLogInSync = true
 	l.nextStatus.Pushes++
-	recordCommit()
+	storeHistoryEntry()
 	return nil
 }
 
-// appendToStateLog brings the state log to the given state. records holds the difference between nginx's current state and that state.
-// Appending it is correct only if the log has the same content as nginx. Otherwise, the difference is computed again, starting from the
-// log.
+// appendToStateLog brings the state log to the given state. records are the changes that nginx needs to reach that state. They also fit the
+// log if it is in sync with nginx. Otherwise, the log gets its own list of changes.
 func (l *Loop) appendToStateLog(revision uint64, state luastate.State, records []luastate.Record) {
 	if !l.stateLogInSync {
 		hashByName, sizeByHash := l.cfg.StateLog.PointersAndSizes()
@@ -473,9 +473,9 @@ func (l *Loop) handlePushError(err error) error {
 	l.appliedIsStale = true
 	var responseErr *luapush.ResponseError
 	switch {
-	case errors.Is(err, luapush.ErrMemory):
+	case errors.Is(err, luapush.ErrMemory): // nginx's shared memory is full
 		if l.applied.DictWasFull {
-			return err // enlarging the shared memory did not help
+			return err // It was full at the previous attempt too, so enlarging it has not worked.
 		}
 		l.applied.DictWasFull = true // makes the next attempt enlarge the shared memory
 		return errRebuild

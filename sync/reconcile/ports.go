@@ -19,7 +19,8 @@ import (
 // Builder to refuse that port, builds again without it, and checks periodically whether the port has become free.
 //
 // A listener is either "configured" in headgate.yaml, or added by a Gateway, whose namespace is then in the listener's field OpenedBy.
-// l.storedConfig describes the last applied nginx.conf. Its field Opened has the result of listenersFromGateways for that file.
+// l.storedConfig.Opened lists the listeners that Gateways have added to the last applied nginx.conf. It also has the configured listeners
+// on which a Gateway has enabled HTTP/2.
 
 // Ports finds out whether other programs on this host occupy a port. *nginxproc.Proxy implements it.
 type Ports interface {
@@ -87,7 +88,7 @@ func (l *Loop) checkPorts(result *compose.Result) *compose.Result {
 			return nil
 		}
 	}
-	// Without Gateways, there is nothing more to check, unless ports of earlier Gateways must be cleaned up.
+	// Without Gateways, there is nothing more to check, unless earlier Gateways have left open, refused or checked ports to clean up.
 	hasEarlierGatewayPorts := len(l.storedConfig.Opened)+len(l.ports.refused)+len(l.ports.conflictFreeForwarded) > 0
 	if result.Model.Gateways == nil && !hasEarlierGatewayPorts {
 		return result
@@ -100,8 +101,8 @@ func (l *Loop) checkPorts(result *compose.Result) *compose.Result {
 	// adjusted is a copy of the model, with the listeners that nginx is really going to get.
 	adjusted := *result.Model
 	adjusted.Listeners = keepWildcards(adjusted.Listeners, l.storedConfig.Opened)
-	// The listeners in storedConfig.Opened are open only if the running nginx, which l.applied describes, still uses the stored nginx.conf.
-	// Generation is the ID of an nginx.conf. If l.applied is stale, we cannot tell, and assume that they are not open.
+	// Find the Gateway listeners that the next reload would open (added) and close (removed), compared with the stored nginx.conf. Its
+	// listeners count as open only if nginx is known to run that file: l.applied must be current, and have the same ID (Generation).
 	storedPortsAreOpen := !l.appliedIsStale && l.storedConfig.Generation == l.applied.Config.Generation
 	added := subtractGatewayListeners(adjusted.Listeners, l.storedConfig.Opened)
 	removed := subtractGatewayListeners(l.storedConfig.Opened, adjusted.Listeners)
@@ -113,7 +114,8 @@ func (l *Loop) checkPorts(result *compose.Result) *compose.Result {
 			refused[listener.Address] = reason
 		}
 	}
-	// If all new ports are usable, opening and closing them takes a reload. The limit on reloads per namespace may postpone that reload.
+	// Opening and closing ports takes a reload, and the limit on reloads per namespace may postpone it. Skip that check if a port was just
+	// refused, because another build follows anyway.
 	mustWait := false
 	if storedPortsAreOpen && len(refused) == refusedBefore {
 		mustWait = l.throttlePortChanges(slices.Concat(added, removed))
@@ -131,9 +133,8 @@ func (l *Loop) checkPorts(result *compose.Result) *compose.Result {
 	return &next
 }
 
-// postponeListenerChanges returns the listeners that are open at present, so that no reload is needed: wanted, without the added listeners
-// and with the removed ones. It also puts each added listener into refused, unless an open listener, such as a wildcard, already accepts
-// its connections.
+// postponeListenerChanges undoes the changes in wanted, so that no reload is needed: it takes out the added listeners, and puts the removed
+// ones back. It also enters each added listener in refused, unless an open listener, such as a wildcard, already accepts its connections.
 func postponeListenerChanges(wanted, added, removed []model.Listener, refused map[netip.AddrPort]string) []model.Listener {
 	open := slices.DeleteFunc(wanted, func(listener model.Listener) bool { return slices.Contains(added, listener) })
 	open = append(open, removed...)
@@ -176,8 +177,8 @@ func (l *Loop) checkForwarded(wanted []netip.AddrPort, refused map[netip.AddrPor
 	l.ports.conflictFreeForwarded = conflictFree
 }
 
-// checkPort calls check, which is Ports.Unavailable or Ports.InUse, and returns its message. If a systemd service has the port, it also
-// records the time, and extends the advice at the end of the message.
+// checkPort calls check, which is Ports.Unavailable or Ports.InUse, and returns its message. If a systemd service has the port, checkPort
+// also records the time, and adds to the message how long the port must stay free before a Gateway gets it.
 func (l *Loop) checkPort(a netip.AddrPort, check func(netip.AddrPort) (string, bool)) string {
 	reason, heldByService := check(a)
 	if !heldByService {
@@ -195,13 +196,14 @@ func (l *Loop) checkPort(a netip.AddrPort, check func(netip.AddrPort) (string, b
 //   - The port is free, and no systemd service has had it within serviceRestartGrace.
 //   - The port is not free, but a configured listener covers it, so its holder is our own nginx and not another program.
 func (l *Loop) shouldRetryPort(a netip.AddrPort) bool {
-	lastSeen, heldByService := l.ports.serviceLastSeenAt[a]
+	lastSeen, hadService := l.ports.serviceLastSeenAt[a]
 	if l.cfg.Ports.Free(a) {
-		return !heldByService || time.Since(lastSeen) >= serviceRestartGrace
+		return !hadService || time.Since(lastSeen) >= serviceRestartGrace
 	}
-	if heldByService {
-		l.ports.serviceLastSeenAt[a] = time.Now()
+	if hadService {
+		l.ports.serviceLastSeenAt[a] = time.Now() // The port is still occupied, so the grace period starts again.
 	}
+	// The second case assumes that nginx is running, which is only known while l.applied is current.
 	return !l.appliedIsStale && slices.ContainsFunc(l.cfg.Listeners, func(configured model.Listener) bool { return configured.Covers(a) })
 }
 
@@ -316,8 +318,8 @@ func (l *Loop) storedListeners() (all []model.Listener, lost bool) {
 	all = slices.Clone(l.cfg.Listeners)
 	opened := slices.SortedFunc(slices.Values(l.storedConfig.Opened), func(a, b model.Listener) int { return a.Address.Compare(b.Address) })
 	for _, listener := range opened {
-		// Opened also has the configured listeners on which a Gateway has enabled HTTP/2 without TLS. Such a listener is already in `all`, so
-		// only enable HTTP/2 on it again, provided that it is still plain HTTP.
+		// If the listener covers a configured one, it needs no entry of its own in `all`. It was stored because a Gateway has enabled HTTP/2
+		// without TLS on it. So enable that again, provided that the configured listener is still plain HTTP.
 		if i := slices.IndexFunc(l.cfg.Listeners, func(c model.Listener) bool { return listener.Covers(c.Address) }); i >= 0 {
 			all[i].HTTP2 = all[i].HTTP2 || all[i].Scheme == model.HTTP
 			continue

@@ -27,7 +27,8 @@ type Push struct {
 	// Objects is the number of added, changed and removed objects. Edits lists up to maxEdits of them, virtual hosts first.
 	Objects int
 	Edits   []Edit
-	// Config and Default define the profiles (sets of nginx settings) that routes in the edits refer to by name.
+	// The routes in Edits refer to their profiles (sets of nginx settings) by name. Config defines these profiles, and Default is the profile
+	// of the routes that name none.
 	Config  nginxconf.Config
 	Default model.Profile
 }
@@ -48,12 +49,12 @@ func (l *Loop) noteReload(r Reload) {
 	}
 }
 
-// recordPush must be called before a push, while the old versions of the objects are still available.
-// It returns a function to call once nginx has committed the push.
+// prepareHistoryEntry must run before a push, while the old versions of the objects are still available. It returns a function that stores
+// the entry in the history. Call that function once nginx has committed the push.
 //
 // The proxy stores each object's JSON under its hash, and a "pointer" maps the object's name, such as "host/example.com", to that hash.
 // state is the new state, l.applied is the state that the proxy has now, and delta lists the pointers to set and to delete.
-func (l *Loop) recordPush(state luastate.State, delta plan.Delta) (onCommit func()) {
+func (l *Loop) prepareHistoryEntry(state luastate.State, delta plan.Delta) (onCommit func()) {
 	if l.cfg.Recorder == nil {
 		return func() {}
 	}
@@ -73,16 +74,16 @@ func (l *Loop) recordPush(state luastate.State, delta plan.Delta) (onCommit func
 		}
 		p.Edits = append(p.Edits, e)
 	}
-	// Go through the changes twice. The first round lists the objects that refer to others, such as virtual hosts. The second round lists the
-	// rest, such as upstreams and certificates.
-	for _, referring := range []bool{true, false} {
+	// Edits has room for only maxEdits entries, so go through the changes twice. The first round lists the objects that refer to others, such
+	// as virtual hosts. The second round lists the rest, such as upstreams and certificates.
+	for _, wantsReferringObjects := range []bool{true, false} {
 		for _, objectName := range delta.DeletePointers {
-			if luastate.HasReferences(objectName) == referring {
+			if luastate.HasReferences(objectName) == wantsReferringObjects {
 				addEdit(objectName, "") // a deleted object has no new hash
 			}
 		}
 		for _, set := range delta.SetPointers {
-			if luastate.HasReferences(set.Name) == referring {
+			if luastate.HasReferences(set.Name) == wantsReferringObjects {
 				addEdit(set.Name, set.Hash)
 			}
 		}

@@ -121,9 +121,9 @@ func (l *Loop) keptDeps() profileDeps {
 // startFromLog starts nginx with the routes that are stored on disk in the state log, before the Kubernetes objects have been read. It
 // renders the last applied configuration again, for the installed version and this host.
 func (l *Loop) startFromLog(ctx context.Context) error {
-	listeners, _ := l.storedListeners()
+	listeners, _ := l.storedListeners() // the configured listeners, plus the Gateways' listeners whose ports are still available
 	m := &model.Model{Settings: l.cfg.Settings, Listeners: listeners, HostTLS: l.storedConfig.HostTLS}
-	if l.storedConfig.Generation != "" {
+	if l.storedConfig.Generation != "" { // A configuration was stored, and the stored routes rely on its default profile.
 		m.Settings.DefaultProfile = l.storedConfig.Default
 	}
 	// The previous nginx may have had an enlarged dict. Start with the configured size again, unless the stored state needs more.
@@ -137,8 +137,8 @@ func (l *Loop) startFromLog(ctx context.Context) error {
 //   - errSearching: the search runs in the background. The reload has to wait, but pushes can continue.
 //   - errRebuild: the faulty profiles were found and rejected. The model must be built again without them.
 func (l *Loop) reload(ctx context.Context, m *model.Model, p plan.Plan) error {
-	if !l.proxyRunsKnownConfig() {
-		l.cancelSearch() // the search was started for an nginx that has since exited
+	if !l.proxyRunsKnownConfig() { // nginx is down, or runs an nginx.conf that the loop does not know
+		l.cancelSearch() // any search was started for an nginx that has since exited
 	}
 	config, err := l.render(m, p.StateBytes, l.keptProfiles())
 	if err != nil {
@@ -153,7 +153,7 @@ func (l *Loop) reload(ctx context.Context, m *model.Model, p plan.Plan) error {
 	err = l.loadConfig(ctx, config, m, p)
 	var confErr *nginxproc.ConfError
 	if !errors.As(err, &confErr) {
-		clear(l.validatedProfiles) // nginx -t has accepted the configuration, so the results of earlier searches are not needed any more.
+		clear(l.validatedProfiles) // nginx -t has not rejected the configuration, so the results of earlier searches are not needed.
 		return err
 	}
 	// nginx -t has rejected the configuration. If nginx is running, search in the background.
@@ -309,6 +309,7 @@ func explainPortConflict(err error, listeners []model.Listener) error {
 // storeConfig records the applied configuration on disk, for the next start of the daemon.
 func (l *Loop) storeConfig(config nginxconf.Config, m *model.Model, p plan.Plan) {
 	l.storedConfig = newStoredConfig(config, m.Settings.DefaultProfile, p.StateBytes)
+	// Also store the listeners that Gateways have added, so that nginx can open them at a start without the cluster.
 	l.storedConfig.Opened = listenersFromGateways(m.Listeners, l.cfg.Listeners)
 	if err := l.storedConfig.write(l.cfg.AppliedFile); err != nil {
 		l.log.Warn("applied configuration not remembered", "err", err)

@@ -100,7 +100,7 @@ func (l *Loop) finishSearch(result searchResult) {
 		l.validatedProfiles[nginxconf.ProfileName(p)] = true
 	}
 	for _, id := range result.validTLSServers {
-		l.validatedProfiles[id] = true // this set holds the IDs of TLS servers too
+		l.validatedProfiles[id] = true // The same set also holds the IDs of the valid TLS servers.
 	}
 	l.debounce.noteChange(time.Now()) // schedules the build
 }
@@ -185,9 +185,10 @@ type faultyProfile struct {
 	reason  string
 }
 
-// searchProfiles bisects the suspects. If none of them is faulty, a profile that nginx has accepted before must have become invalid, or the
-// cause is not a profile at all. So it then bisects the other profiles too. It fails if nginx rejects even a configuration without
-// profiles.
+// searchProfiles finds the faulty profiles in up to three steps:
+//  1. It tests a configuration without profiles. If nginx rejects even that, no profile is the cause, and the search fails.
+//  2. It bisects the suspects, the profiles that nginx has never accepted.
+//  3. If no suspect is faulty, it bisects the others, because a profile that nginx once accepted may have become invalid.
 func searchProfiles(suspects, others []model.Profile, test func([]model.Profile) error) searchResult {
 	if err := test(nil); err != nil {
 		return searchResult{err: fmt.Errorf("the configuration without any profile: %w", err)}
@@ -303,10 +304,10 @@ func (l *Loop) updateProtectedHosts(m *model.Model) *model.Model {
 		// The route fails closed, has an IP allow-list, or has a filter that must not be skipped.
 		return r.Unavailable != "" || r.Clients != "" || !model.AllOptional(r.Filters)
 	}
-	// Postpone returns a copy of the model, in which each route whose new profile is missing keeps its old one. It finds the old profile in
-	// lastServed, the model that nginx currently serves. If that is not possible, the route responds with 503.
+	// First treat all hosts as protected. Postpone returns a copy of the model in which each route whose new profile is missing keeps its old
+	// profile from lastServed, the model that nginx serves now. A route that has no usable old profile responds with 503.
 	next, _ := plan.Postpone(m, l.reloadLimiter.lastServed, func(p model.Profile) bool { return l.isProfileMissing(m, p) })
-	// Postpone has done that for all hosts. For a host that is safe to freeze, put the new profiles back, so that it gets frozen instead.
+	// Then undo that for each host that is safe to freeze. It gets its new profiles back, so freezeWaitingHosts will freeze it.
 	for i, h := range m.Hosts {
 		belongsToGateway := h.Listener != ""
 		if !belongsToGateway && !slices.ContainsFunc(h.Routes, restrictsAccess) {
@@ -331,19 +332,20 @@ func (l *Loop) freezeWaitingHosts(m *model.Model, desired luastate.State) luasta
 	if len(frozen) == 0 {
 		return desired
 	}
-	// A frozen host may still refer to an object, such as an upstream, that the desired state has dropped. removedDeps collects those objects.
-	// It starts with the keys of all objects in nginx (Pointers), except for the kinds that have references themselves, such as hosts.
-	removedDeps := maps.Clone(l.applied.Pointers)
-	maps.DeleteFunc(removedDeps, func(key, _ string) bool { return luastate.HasReferences(key) })
+	// A frozen host may still refer to an upstream or a certificate that the desired state has dropped, so those objects must be kept too. To
+	// find them, start with all objects in nginx (Pointers). Leave out the hosts and the other objects that have references themselves. The
+	// loop below then takes out the objects that are still desired, and the dropped ones remain.
+	droppedObjects := maps.Clone(l.applied.Pointers)
+	maps.DeleteFunc(droppedObjects, func(key, _ string) bool { return luastate.HasReferences(key) })
 	objects := desired.Objects()
-	// Take the objects that are still desired out of removedDeps, and replace each frozen host by a marker.
+	// The same loop replaces each frozen host by a marker.
 	for i, o := range objects {
-		delete(removedDeps, o.Key)
+		delete(droppedObjects, o.Key)
 		if frozen[o.Key] {
 			objects[i] = &luastate.Object{Key: o.Key, Keep: true} // Keep makes nginx leave the object unchanged.
 		}
 	}
-	for key := range removedDeps {
+	for key := range droppedObjects {
 		objects = append(objects, &luastate.Object{Key: key, Keep: true})
 	}
 	slices.SortFunc(objects, func(a, b *luastate.Object) int { return strings.Compare(a.Key, b.Key) })

@@ -18,7 +18,7 @@ import (
 func (l *Loop) newServerSearch(
 	ctx context.Context, m *model.Model, dictBytes int64, fullConf nginxconf.Config,
 ) func(searchResult) searchResult {
-	// A suspect is a TLS server or a profile that nginx has not accepted before.
+	// A suspect is a TLS server or a profile that nginx has not accepted before. The accepted profiles are not needed here.
 	suspectServers := slices.DeleteFunc(slices.Clone(fullConf.HostTLS.Servers), l.isServerAccepted)
 	suspectProfiles, _ := l.splitSuspects(fullConf)
 	layout := l.layout(nil) // the options for rendering nginx.conf; nil means that it gets no profiles beyond those of the model
@@ -62,7 +62,7 @@ type faultyServer struct{ id, reason string }
 
 // isServerAccepted reports whether nginx already runs a TLS server, or has accepted it in a search.
 func (l *Loop) isServerAccepted(s *model.TLSServer) bool {
-	// Despite its name, validatedProfiles also holds the IDs of the TLS servers that have passed a search.
+	// validatedProfiles holds everything that has passed a search: the names of profiles, and the IDs of TLS servers.
 	return l.validatedProfiles[s.ID] ||
 		slices.ContainsFunc(l.applied.Config.HostTLS.Servers, func(running *model.TLSServer) bool { return running.ID == s.ID })
 }
@@ -85,10 +85,11 @@ func (l *Loop) hostTLSDuringSearch(desired model.HostTLS) model.HostTLS {
 	var next model.HostTLS
 	for _, h := range desired.Hosts {
 		if h.Server != "" && acceptedServersByID[h.Server] == nil { // h.Server is a server's ID, or "" for the default TLS settings
-			// nginx has not accepted the desired server yet, so replace h with the hostname's running settings.
+			// nginx has not accepted the desired server yet, so use the hostname's running settings instead. If it has none, the lookup gives the
+			// zero value, and the hostname is left out.
 			h = runningHostsByKey[h.Key()]
 			if h.Name == "" {
-				continue // The lookup has found nothing: the hostname has no running settings to fall back to.
+				continue
 			}
 		}
 		next.Hosts = append(next.Hosts, h)

@@ -33,8 +33,8 @@ func RequestKind() filter.Kind {
 
 // Request is the filter that changes the headers of the request to the backend.
 //
-// nginx.conf itself sets a few headers, such as X-Forwarded-For; model.HeaderVariable lists them. The filter can edit such a header only if
-// the route's nginx settings have the option Tuning.Headers.
+// nginx.conf itself sets a few headers, such as X-Forwarded-For. The filter can change those only if the route's profile has the option
+// Tuning.Headers, which makes nginx.conf take their values from variables. Routes with Gateway API filters have that option.
 type Request struct {
 	Edits // the changes from Gateway API's RequestHeaderModifier, in its field List
 	// Set holds [name, template] pairs from annotations. A template may refer to the path's capture groups, such as $1.
@@ -45,8 +45,9 @@ type Request struct {
 
 func (Request) Kind() string { return "request_headers" }
 
-// Optional reports whether the route may be served without this filter while it waits for a reload of nginx. That is not allowed if the
-// filter has Gateway API edits (r.List), because the backend might trust a header that they set.
+// Optional reports whether the route may be served without this filter for a while. That matters if adding the filter changes the route's
+// profile, and the reload of nginx has to wait. Gateway API edits (r.List) must not be left out, because the backend might trust a header
+// that they set.
 func (r Request) Optional() bool { return len(r.List) == 0 }
 
 // MergeAfter implements filter.Merger. It appends this filter's edits to those of an earlier Request filter.
@@ -114,8 +115,8 @@ func requestAnnotations() []annotations.Annotation {
 		Values: annotations.WordValues(connections), Default: "none", Example: "keep-alive", Risk: annotations.Low, DefaultIfInvalid: true,
 		Parse: annotations.WordOfAnyCase(connections, func(v *Request, word string) { v.Connection = word }),
 	}})
-	// list[0] is x-forwarded-prefix, which has no effect without the annotation rewrite-target. A declaration in the list above sees only the
-	// Request, and rewrite-target is parsed elsewhere. So this rule is added afterwards, in a form that sees the values of all annotations.
+	// Declare that x-forwarded-prefix, which is list[0], has no effect without the annotation rewrite-target. The declarations above cannot
+	// say that, because they see only the Request. This callback sees the values of all annotations.
 	list[0].NoEffectReason = annotations.NoEffectIf("rewrite-target is not set", func(v *annotations.Values) bool {
 		return v.RewriteTarget.Text == ""
 	})

@@ -52,7 +52,8 @@ type configMapHeaders struct {
 
 func (Response) Kind() string { return "response_headers" }
 
-// Optional lets the route be served without this filter while the route waits for a reload of nginx that the filter needs.
+// Optional reports that the route may be served without this filter for a while. That matters if adding the filter changes the route's
+// profile, and the reload of nginx has to wait.
 func (Response) Optional() bool { return true }
 
 func (r Response) Describe() filter.Settings { return describe("response", r.Edits, r.Set) }
@@ -110,7 +111,7 @@ func responseFromIngress(in *filter.Ingress) {
 	if f, isSet := annotations.Lookup[configMapHeaders](in.Values); isSet {
 		f.Setting = in.Setting("custom-headers")
 		in.Add(f)
-		in.Filters.Bytes += claim.MaxConfigMapBytes // the memory that the headers may take in the proxy
+		in.Filters.Bytes += claim.MaxConfigMapBytes // The ConfigMap has not been read yet, so count the most proxy memory that it can take.
 	}
 }
 

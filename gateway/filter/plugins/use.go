@@ -84,7 +84,8 @@ func buildSettings(env *filter.Env, b *filter.Block, schema *snapshot.PluginFiel
 	}
 	config := spec.Config
 	if schema != nil {
-		// Convert builder.lookUp to the function type validator. Its method validateObject calls that function for each Secret and URL.
+		// validator is a function type with methods. validateObject checks config against the schema, and fills in the defaults. For each Secret
+		// and URL that it meets, it calls the wrapped function, builder.lookUp.
 		config = validator(builder.lookUp).validateObject(b.At(".config"), schema.Fields, config)
 	}
 	text, _ := json.Marshal(config) // cannot fail, because config was decoded from JSON
@@ -142,7 +143,7 @@ func (u *useBuilder) addEndpoint(b *filter.Block, text string) {
 		b.Refuse("", "%v", err)
 		return
 	}
-	// Find the upstream that an ordinary client would reach with this URL. Despite its name, IdentityProviderUpstream suits any server.
+	// Find the upstream for the URL's server. IdentityProviderUpstream does that for any server, not only for identity providers.
 	id, problems := u.env.IdentityProviderUpstream(server, b.Setting(""))
 	for _, p := range problems {
 		// A hostname that does not resolve is only a warning. Calls to it fail, and the plugin decides how to handle that.

@@ -71,16 +71,17 @@ func (Filter) Describe() filter.Settings { return nil }
 // field of p keeps the route's own value.
 func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	p := f.Settings
-	// env.Claim is the object that defines the route. DependsOnOtherObjects is set only for Gateway API objects, which depend on a Gateway.
+	// env.Claim is the object that defines the route. DependsOnOtherObjects is set for all Gateway API objects and for no Ingress, so it tells
+	// the two apart.
 	isIngress := !env.Claim.DependsOnOtherObjects
 	switch {
 	case env.Route.RespondsItself(): // There is no backend, so the settings do not apply.
 	case isIngress:
 		env.SetProxySettings(mergeWithAnnotations(p, env.Path.Settings))
 	default: // a Gateway API route
+		// By default, a Gateway API route streams request bodies (RequestUnbuffered). If this route does not, a retry or a filter needs the whole
+		// body, or the protocol is gRPC, which ignores the setting. The policy must not change that.
 		if !env.Route.Profile.RequestUnbuffered {
-			// A Gateway API route has request buffering turned off by default. If it is still on, either a retry or a filter needs the whole body,
-			// or the protocol is gRPC, which ignores the setting. In both cases, the policy must not change it.
 			p.RequestBuffering = nil
 		}
 		env.SetProxySettings(&p)
@@ -103,8 +104,9 @@ func mergeWithAnnotations(policy claim.Proxying, ingress *claim.Settings) *claim
 	policy.Send = cmp.Or(annotated.Send, policy.Send)
 	policy.Read = cmp.Or(annotated.Read, policy.Read)
 	policy.MaxBody = cmp.Or(annotated.MaxBody, policy.MaxBody)
-	// For the buffers, annotated may also hold the administrator's ingressDefaults, which must not override the policy. So ask OwnBuffering
-	// and OwnBuffers whether the Ingress itself has the annotations. If so, clear the policy's value, and the route keeps the annotation's.
+	// The buffer settings in annotated may come from the administrator's ingressDefaults, which must not override the policy. OwnBuffering and
+	// OwnBuffers are set only if the Ingress itself has the annotations. In that case, clear the policy's value, so that the route keeps the
+	// value from the annotation.
 	if ingress.OwnBuffering {
 		policy.RequestBuffering = nil
 	}

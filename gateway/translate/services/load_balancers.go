@@ -33,9 +33,7 @@ func (LoadBalancers) Kind() string { return Kind }
 // NewReader implements claim.Source.
 func (l LoadBalancers) NewReader() claim.Reader { return &serviceReader{LoadBalancers: l} }
 
-// serviceReader implements claim.Reader, which follows the objects from one snapshot of the cluster to the next. Other readers serve the
-// last good version of an invalid object, and their methods Keep and Restore carry that version across a restart. Here, an invalid field
-// never invalidates the whole Service, so Keep and Restore do nothing.
+// serviceReader implements claim.Reader, which follows the objects from one snapshot of the cluster to the next.
 type serviceReader struct {
 	LoadBalancers
 	last []*snapshot.Service // the Services of the previous Read
@@ -64,6 +62,8 @@ func (r *serviceReader) Owns(c, _ *claim.Claim) (bool, []problem.Problem) {
 	return class == r.Class || servedWithoutClass, nil
 }
 
+// Keep and Restore would carry the last good version of an invalid object across a restart. They do nothing here, because an invalid field
+// never invalidates the whole Service.
 func (*serviceReader) Keep([]*claim.Claim, *snapshot.Kept)  {}
 func (*serviceReader) Restore(snapshot.Kept) []*claim.Claim { return nil }
 
@@ -88,8 +88,8 @@ func claimOf(s *snapshot.Service) *claim.Claim {
 	// status. So for such a Service, clear the flag, and treat the status like that of another controller.
 	c.Addresses.Status.WrittenByHeadgate = lb.Status.WrittenByHeadgate && lb.Class != ""
 	readAddressRequest(c, s)
-	// Choose the IP families: those of the Service, or only the one in which another controller has already given it an address. Wanted holds
-	// the IP addresses that the Service asks for.
+	// familiesOf gives the IP families of the Service. dropOptionalFamily narrows them to one if another controller has already given the
+	// Service an address. Wanted holds the IP addresses that the Service asks for.
 	c.Addresses.Families = dropOptionalFamily(familiesOf(s, c.Addresses.Wanted), lb, c.Addresses.Wanted)
 	readSourceRanges(c, lb)
 	// While a manifest file is invalid, s is its last good version, and s.Draft is the readable part of the new version. The author may have
@@ -163,7 +163,7 @@ func readAddressRequest(c *claim.Claim, s *snapshot.Service) {
 			}
 		}
 	}
-	// AddressWish holds the requested addresses or pool. It is embedded in request, so this also sets request.Wanted, the addresses.
+	// AddressWish is embedded in request, and holds the requested pool or addresses. So this also sets request.Wanted, which is used below.
 	request.AddressWish = values.Addresses
 	if s.LoadBalancer.IP == "" {
 		return

@@ -29,14 +29,15 @@ func ingressSource(c config.Config, acme claim.ACME) ingress.Source {
 		// A class can override global settings. c.OfClass holds the complete configuration that results for each such class.
 		if classConfig := c.OfClass[class.Name]; classConfig != nil {
 			converted.Defaults = new(sourceWithoutClasses(*classConfig, acme))
-			// Settings that differ from the global ones, such as a timeout, become default annotations of the class's Ingresses.
+			// If the class has another value than the global configuration, for example for a timeout, that value becomes the default of the
+			// equivalent annotation.
 			converted.Defaults.AnnotationDefaults = classConfig.ClassAnnotations(c)
 			// The response headers that an Ingress may set always come from the global configuration.
 			converted.Defaults.AllowedResponseHeaders = c.AllowedResponseHeaders
 			// The class can turn on ModSecurity's blocking for its own Ingresses, if it is not already on globally.
 			converted.Defaults.FirewallBlocks = classConfig.ModSecurity.Block && !c.ModSecurity.Block
-			// nginx reads the client IP from a header only if the request comes from a globally trusted proxy, such as a CDN. If the class sits
-			// behind other proxies, nginx does not trust them, and so does not know the real client IPs.
+			// nginx takes the client IP from a header only if the global configuration trusts the proxy that has sent the request. Suppose that only
+			// this class trusts a CDN. Its requests then appear to come from the CDN, and their real client IPs are lost.
 			converted.LosesClientIP = classConfig.LosesClientIP(c)
 		}
 		source.Classes = append(source.Classes, converted)

@@ -19,8 +19,8 @@ import (
 )
 
 // BuildOptions returns the options for building the routing model from Kubernetes objects.
-// Upstreams must not point to this host or to the API server. Those addresses change at run time, so the caller passes them separately
-// to Builder.ForbidBackendAddresses.
+// The options lack the addresses that backends must not use, such as those of this host and of the API server. Those addresses change at
+// run time, so the caller passes them to Builder.ForbidBackendAddresses.
 func BuildOptions(c config.Config) compose.Options {
 	acme := claim.ACME{On: c.ACME.Enabled(), Domains: c.ACME.Domains, Namespaces: c.ACME.Namespaces, Wildcards: c.ACME.Wildcards}
 	whyNoCountryLookup := ""
@@ -65,7 +65,7 @@ func BuildOptions(c config.Config) compose.Options {
 		RequireReferenceGrants: c.Upstreams.RequireReferenceGrants,
 		SharedConfigMaps:       parseObjectKeys(c.SharedConfigMaps...),
 		Policies:               topLevelPolicies(c),
-		MigrationMappings:      foreignMappings(c),
+		MigrationMappings:      foreignMappings(c),    // the same mappings as in gatewayAPISource
 		ExclusiveAddresses:     exclusiveAddresses(c), // addresses that are reserved for certain Gateways
 		ClassPolicies:          classPolicies(c),
 		OwnNamespace:           c.Status.LeaseNamespace,            // the namespace of headgate itself
@@ -138,7 +138,7 @@ func upstreamDefaults(c config.Config) compose.Defaults {
 		ExplicitReadTimeout: c.IsExplicitDefault(config.ReadTimeoutKey),
 		ExplicitBuffering:   c.IsExplicitDefault(config.RequestBufferingKey),
 	}
-	if upstreams.NextUpstreamTries == 0 {
+	if upstreams.NextUpstreamTries == 0 { // As in nginx, 0 means no limit.
 		result.Retry.Tries = annotations.UnlimitedTries
 	}
 	builtIn := config.Default().Upstreams

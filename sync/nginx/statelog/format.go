@@ -18,8 +18,8 @@ import (
 //	push  = batch...          the last batch has flagLast
 //	batch = header, record... integers are big-endian
 //
-// A record adds or removes a body (a JSON object, keyed by its hash), sets or deletes a pointer (a name that refers to a body's hash),
-// or commits the push's revision number. The first record of each push has the schema version.
+// The state consists of bodies and pointers. A body is a JSON object, keyed by its hash. A pointer is a name that refers to a body's hash.
+// A record adds or removes one body or pointer, or commits the push's revision number. The first record of a push has the schema version.
 //
 // For example, a push that changes a host adds the new body, points "host/shop.test" to it, commits, and removes the old body.
 

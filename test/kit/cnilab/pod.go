@@ -39,7 +39,8 @@ func (n *Node) AddPod() *Pod {
 	var addresses []netip.Addr
 	for _, block := range n.Blocks {
 		address := block.Addr()
-		// Skip the network address, the node's own address, and one address for each pod that the lab has created so far.
+		// The block begins with its network address and the node's own address. Skip these two, and one address for each pod that the lab has
+		// created so far. So the first pod in 10.244.1.0/24 gets 10.244.1.2.
 		for range n.lab.podCount + 2 {
 			address = address.Next()
 		}

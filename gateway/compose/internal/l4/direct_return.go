@@ -52,9 +52,9 @@ func (d DirectReturn) Nodes(port forward.Key) []forward.Peer {
 	})
 }
 
-// Masquerades reports whether NAT must use the edge host's own address as the source for a port, instead of the Service's address. That is
-// necessary while the ipMode is still VIP, because kube-proxy in IPVS mode then drops packets that come from the Service's address. It
-// happens while the address is draining, and when DSR falls back to NAT because all nodes fail their probes.
+// Masquerades reports whether NAT must rewrite the source of a port's packets to the edge host's own address, instead of to the Service's
+// address. That is necessary if the port uses NAT while its ipMode is still VIP, because kube-proxy in IPVS mode then drops packets that
+// come from the Service's address. It happens in two cases: the address is draining, or all nodes fail their probes.
 func (d DirectReturn) Masquerades(port forward.Key) bool {
 	return d.Draining[port.Address.Addr()] || d.failedProbes[port].FallsBackToNAT
 }
@@ -114,7 +114,7 @@ func (s *streamBuild) collectDirectReturnRequests(entry *core.Entry) {
 	if entry.Served.Kind != "Service" || service == nil || service.LoadBalancer == nil {
 		return
 	}
-	s.services[service.Key] = struct{}{} // Rebuild the streams when the Service changes.
+	s.services[service.Key] = struct{}{} // records the dependency, so that a change of this Service rebuilds the streams
 	var options claim.StreamOptions
 	if serviceAnnotations := s.upstreams.ServiceAnnotations[service.Key]; serviceAnnotations != nil {
 		options = serviceAnnotations.Stream
@@ -227,7 +227,7 @@ type directPlan struct {
 // PlanDirectReturn decides which ports use DSR. It runs in every build, because it depends on endpoints, nodes and probe results.
 func (st *Stage) PlanDirectReturn() DirectReturn {
 	if len(st.built.directReturnRequests) == 0 {
-		st.AllProblems.Set("direct", "", nil) // removes the problems that this step has reported before
+		st.AllProblems.Set("direct", "", nil) // Clear the problems that earlier builds have stored under this step's name, "direct".
 		return DirectReturn{}
 	}
 	type ownerAndAddress struct {
@@ -264,7 +264,8 @@ func (st *Stage) PlanDirectReturn() DirectReturn {
 		} else if slices.Contains(st.Options.VIPs, p.address) { // Ingresses are served on the configured VIPs.
 			p.refuseSharing("the proxy")
 		}
-		// DSR cannot start if headgate writes no statuses, as when it reads manifest files, unless the Service has the ipMode VIP already.
+		// To start DSR, headgate must write "ipMode: VIP" into the Service's status. That is possible only with a cluster, and not with manifest
+		// files. WaitsForStatus is set exactly if there is a cluster.
 		writesStatuses := st.Options.Addresses.WaitsForStatus
 		if p.ready && !p.hasIPModeVIP() && !writesStatuses {
 			p.obstacle = cmp.Or(p.obstacle,
@@ -369,7 +370,8 @@ func (st *Stage) planRequest(request *directRequest) directPlan {
 		directRequest: request, ports: map[forward.Key]*forward.Direct{}, ready: true, failedProbes: map[forward.Key]forward.Verdict{},
 	}
 	for _, s := range request.streams {
-		nodes, controls, obstacle := st.nodesOf(s) // controls are the endpoints with which the prober cross-checks a failed probe.
+		// controls are endpoints that the prober tries without DSR after a failed probe, to find out whether DSR is at fault.
+		nodes, controls, obstacle := st.nodesOf(s)
 		if obstacle != "" {
 			return directPlan{directRequest: request, obstacle: obstacle}
 		}
@@ -377,6 +379,7 @@ func (st *Stage) planRequest(request *directRequest) directPlan {
 		p.ports[forward.KeyOf(s)] = &forward.Direct{
 			Nodes: nodes, ClusterIP: st.clusterIPFor(request), Controls: controls, HealthPort: request.service.HealthCheckNodePort,
 		}
+		// A Fault only concerns the nodes that fail their probes. An Obstacle rules out DSR for the whole address.
 		if verdict.Fault != "" {
 			p.failedProbes[forward.KeyOf(s)] = verdict
 		}

@@ -14,14 +14,11 @@ import (
 	"headgate/gateway/problem"
 )
 
-// This file decides where a stream (a forwarded TCP or UDP port) listens, whether that port is free, and whether it fits the quota
-// of its namespace. In all functions, entry is the Kubernetes object that asks for the port, entry.Served is its version in use, and
-// requested is the port as the object describes it. streamBuild holds the streams that have been accepted so far, oldest first.
-//
-// The kernel forwards a simple stream by itself (KernelCanForward). A stream with features such as PROXY protocol needs the stream process,
-// headgate's proxy in user space.
+// This file decides where a stream (a forwarded TCP or UDP port) listens, whether that port is free, and whether it fits the quota of its
+// namespace. The streamBuild s holds the streams that have been accepted so far. Older objects come first, so they win conflicts.
 
-// addressesOf returns the addresses and ports on which a TCP or UDP stream listens.
+// addressesOf returns the addresses and ports on which a stream listens. entry is the Kubernetes object that asks for the port, and
+// entry.Served is its version in use. requested is the port as that object describes it.
 func (s *streamBuild) addressesOf(entry *core.Entry, requested *claim.Stream) []netip.AddrPort {
 	var addresses []netip.Addr
 	switch requested.On { // On says where the stream wants to listen, which depends on the kind of object.
@@ -31,7 +28,7 @@ func (s *streamBuild) addressesOf(entry *core.Entry, requested *claim.Stream) []
 		addresses = ipam.IPsOf(s.addressesByOwner[entry.Served.Key()])
 	case claim.OnListeners: // an entry of the tcp-services or udp-services ConfigMap
 		addresses = s.listenerAddresses(entry, requested)
-	case claim.OnGateway: // Gateway API routes use the addresses of their listener instead.
+	case claim.OnGateway: // Nothing to do: addRouteStreams gives a Gateway API route the addresses of its listener.
 	}
 	var all []netip.AddrPort
 	for _, a := range addresses {
@@ -40,8 +37,8 @@ func (s *streamBuild) addressesOf(entry *core.Entry, requested *claim.Stream) []
 	return all
 }
 
-// listenersOf returns the configured listeners that serve an Ingress class. A class can have dedicated addresses. The class "" gets
-// the listeners on all other addresses.
+// listenersOf returns the configured listeners that serve an Ingress class. A class can have dedicated addresses. If class is "", the
+// result has the listeners whose address is not dedicated to any class.
 func (s *streamBuild) listenersOf(class model.ClassName) []model.Listener {
 	classes := s.Options.Settings.Classes
 	if class != "" {
@@ -109,9 +106,10 @@ func (s *streamBuild) olderStreamOnPort(requested *claim.Stream, stream *model.S
 	if older := s.byKey[key]; older != nil {
 		return older
 	}
-	// An older stream on 0.0.0.0 or :: also occupies the port on the VIPs of the host's configuration, but not on pool addresses. So if the
-	// new stream is on a configured VIP, look for a stream on the wildcard address too. For a ConfigMap entry, that is the case if it has an
-	// Ingress class, because the dedicated addresses of a class are VIPs.
+	// An older stream on 0.0.0.0:5432 also occupies port 5432 on the VIPs from headgate.yaml, but not on pool addresses. So for a new stream
+	// on such a VIP, look up the wildcard address too. Two kinds of streams can be on such a VIP:
+	//   - that of a LoadBalancer Service whose address is not from a pool;
+	//   - that of a ConfigMap entry with an Ingress class, because the dedicated addresses of a class are VIPs.
 	isServiceOnVIP := requested.On == claim.OnAllocated && !s.isOnPoolAddress(requested, stream)
 	isConfigMapEntryOnVIP := requested.On == claim.OnListeners && requested.Class != ""
 	if !isServiceOnVIP && !isConfigMapEntryOnVIP {
@@ -143,8 +141,8 @@ func (s *streamBuild) isFreeOfGatewayListeners(entry *core.Entry, requested *cla
 	if !isServiceOrConfigMapEntry {
 		return true
 	}
-	// owner describes the Gateway listener that has the port, or is "". For a stream on a pool address, the second argument makes the search
-	// skip listeners on 0.0.0.0 and ::, because those do not cover pool addresses.
+	// Look for a Gateway listener that has the port. Listeners on 0.0.0.0 and :: do not cover pool addresses, so the search must know whether
+	// the stream is on a pool address.
 	owner := s.placement.Gateways.Slots.DescribeListenerAt(stream, s.isOnPoolAddress(requested, stream))
 	if owner == "" {
 		return true
@@ -160,6 +158,7 @@ func (s *streamBuild) isFreeOfHTTPListeners(entry *core.Entry, requested *claim.
 		return true // TLS passthrough shares the HTTPS port by design.
 	}
 	onPoolAddress := s.isOnPoolAddress(requested, stream)
+	// Only a stream with a feature such as the PROXY protocol needs a socket, in the stream process. The kernel forwards all others.
 	if onPoolAddress && stream.KernelCanForward() {
 		return true // The kernel takes these packets before any listener sees them.
 	}

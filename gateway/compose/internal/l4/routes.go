@@ -46,13 +46,13 @@ func (s *streamBuild) addRouteStreams(entry *core.Entry, requested *claim.Stream
 	if listener == nil {
 		return // The listener is not served, and has a problem of its own that says why.
 	}
-	// The hostname of headgate's web dashboard, such as admin.example.com, is reserved. So `allowed` is the request without that name. But a
-	// tenant's TLSRoute for *.example.com would still get the dashboard's connections. To prevent that, the route gets a second stream without
-	// backends, which takes the exact hostname and refuses those connections.
+	// The hostname of headgate's dashboard, such as admin.example.com, is reserved, so `allowed` is the request without that name. But a
+	// tenant's TLSRoute for *.example.com would still match the dashboard's connections. So the route gets an additional stream for exactly
+	// admin.example.com. That stream has no backends, and refuses the connections.
 	allowed := *requested
 	var blockedNames []model.HostName // empty, or just the dashboard's hostname
 	allowed.ServerNames, blockedNames = s.excludeDashboardHost(entry, requested, requested.ServerNames)
-	// The second stream is needed only if the route still has names, and if this listener gets the dashboard's connections.
+	// The additional stream is needed only if the route has names left, and if this listener gets the dashboard's connections.
 	if len(blockedNames) > 0 && len(allowed.ServerNames) > 0 && !s.losesNameToOtherListener(listener, blockedNames[0]) {
 		withoutBackends := &claim.Stream{Field: requested.Field, On: requested.On, Transport: requested.Transport, Listener: requested.Listener}
 		s.addStreamPerAddress(entry, withoutBackends, listener, blockedNames)
@@ -168,12 +168,12 @@ func (s *streamBuild) winsServerName(listener *placement.Listener, name model.Ho
 	return true
 }
 
-// resolveBackends looks up the route's Services, and returns the backends. It also fills in the template `stream`: it adds the backends,
-// and the options from the Services' annotations. The backends have no upstreams yet, because an upstream depends on the address of the
-// final stream. assignUpstreams adds them for each address.
-func (s *streamBuild) resolveBackends(entry *core.Entry, requested *claim.Stream, stream *model.Stream) (backends []routeBackend) {
+// resolveBackends looks up the route's Services, and returns the backends. It also adds the backends, and the options from the Services'
+// annotations, to template, from which the stream for each address is copied. The backends have no upstreams yet, because an upstream
+// depends on the stream's address. assignUpstreams adds them.
+func (s *streamBuild) resolveBackends(entry *core.Entry, requested *claim.Stream, template *model.Stream) (backends []routeBackend) {
 	for _, claimed := range requested.Backends {
-		// backendOf and setOptions work on a stream with one backend, so wrap each backend in such a stream.
+		// backendOf and setOptions take a request that has a single backend, so make such a request for each backend.
 		singleBackend := claim.Stream{
 			Field: claimed.Field, On: requested.On, Transport: requested.Transport, Backend: claimed.Backend, Namespace: claimed.Namespace,
 			Options: requested.Options,
@@ -187,20 +187,21 @@ func (s *streamBuild) resolveBackends(entry *core.Entry, requested *claim.Stream
 			var options model.Stream // only receives the results of setOptions
 			s.setOptions(&options, &singleBackend, backend.service)
 			backend.SendProxy = options.SendProxy
-			stream.Retry = stream.Retry || options.Retry
-			stream.AccessLog = stream.AccessLog || options.AccessLog
+			template.Retry = template.Retry || options.Retry
+			template.AccessLog = template.AccessLog || options.AccessLog
 			backend.TLS = claimed.TLS
 			if backend.TLS != nil {
 				backend.Identity = backend.TLS.ID // The TLS settings are never serialized, so their ID stands for them in JSON.
 			}
 		}
 		backends = append(backends, backend)
-		stream.Backends = append(stream.Backends, backend.StreamBackend)
+		template.Backends = append(template.Backends, backend.StreamBackend)
 	}
 	return backends
 }
 
-// assignUpstreams sets the upstream of each backend, and merges backends with the same upstream by adding their weights.
+// assignUpstreams sets the upstream of each backend, and merges backends with the same upstream by adding their weights. The unusable
+// backends have no upstream, and so merge into one entry.
 func (s *streamBuild) assignUpstreams(stream *model.Stream, backends []routeBackend) (list []model.StreamBackend) {
 	for _, b := range backends {
 		if b.isUsable() {

@@ -19,8 +19,8 @@ import (
 )
 
 // This file turns the ports that objects request (claim.Stream) into the streams that the gateway serves (model.Stream). A stream is one
-// forwarded TCP or UDP port on one address, so a request can give several streams. A core.Entry is the state of a requesting object, and
-// its field Served is the version in force, or nil. The field On of a request says where it wants to listen:
+// forwarded TCP or UDP port on one address. So a request for port 5432 gives two streams if its Service has an IPv4 and an IPv6 address.
+// The field On of a request says where it wants to listen:
 //
 //   - OnAllocated: on the addresses that a LoadBalancer Service has been assigned.
 //   - OnListeners: on the addresses of the proxy's listeners, for an entry of the tcp-services or udp-services ConfigMap.
@@ -93,11 +93,12 @@ func (st *Stage) Build() map[RouteSlot]*core.Entry {
 		s.addressesByOwner[l.Owner] = l.Served
 	}
 	for _, entry := range entries {
-		if entry.Served == nil {
+		if entry.Served == nil { // Served is the version of the object that is in force, if there is one.
 			continue
 		}
 		s.addStreamsOfObject(entry)
-		s.collectDirectReturnRequests(entry) // With direct server return, the nodes reply to the clients without passing the gateway.
+		// Note whether the object asks for direct server return, in which the nodes reply to the clients without passing the gateway.
+		s.collectDirectReturnRequests(entry)
 	}
 	s.findAddressSharers()    // notes, for each request for direct server return, which other objects have the same address
 	s.addPassthroughStreams() // for TLS passthrough
@@ -194,8 +195,8 @@ func (s *streamBuild) addStreamsOfPort(entry *core.Entry, requested *claim.Strea
 		mustFailClosed := entry.ClosedReason != ""
 		if hasBackend && !mustFailClosed {
 			ref := upstream.StreamRef(service.Key, port, &stream)
-			// Upstreams normally exclude the API server. A Service that may forward to it gets a separate upstream, which no object in the cluster
-			// can reference.
+			// An upstream normally must not point to the API server. A Service that is allowed to do so gets a separate upstream. No object in the
+			// cluster can reference that upstream, so a tenant's route cannot use it.
 			if s.mayForwardToAPIServer(requested, service) {
 				ref = ref.ForAppliedService()
 			}
