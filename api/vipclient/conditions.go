@@ -93,9 +93,8 @@ func (s Status) poorHealthCondition() health.Condition {
 
 // vipCondition explains why a VIP gets no traffic, or why this host could not take it. It returns false if there is nothing to report.
 func (s Status) vipCondition(v speaker.VIPStatus) (health.Condition, bool) {
-	// The addresses of Services are added to a VIP at run time. If another machine already uses such an address, the VIP lists it in Occupied
-	// instead of Addresses. The conditions of the Services report that conflict. So a VIP that has lost all its addresses in this way needs no
-	// second report.
+	// Occupied lists the Service addresses that a VIP cannot have, because another machine already uses them. The conditions of the Services
+	// report that conflict. So a VIP that has no other address needs no second report.
 	if len(v.Occupied) > 0 && len(v.Addresses) == 0 {
 		return health.Condition{}, false
 	}
@@ -142,9 +141,8 @@ func (s Status) memberConditions() (list health.List) {
 		}
 		list = append(list, c.About(string(m.Host)))
 	}
-	// The kernel normally holds a VIP with a short lifetime, so that the address disappears if the VIP process dies and a member takes over.
-	// The process switches to a long lifetime when no member could take over, so a long lifetime reveals the lack of a standby. That is a
-	// fault only if the host has members at all.
+	// HasLongLifetime means that no member could take over. The VIP process then gives its addresses a long lifetime in the kernel, so that
+	// they survive if it dies. A host without any members never has a standby, so that is no fault.
 	lacksStandby := s.HasLongLifetime
 	if lacksStandby && len(s.Members) > 0 {
 		list.Add(health.NoStandby, "no other host could take over")
@@ -177,7 +175,7 @@ func StateOf(m speaker.MemberStatus) health.State {
 	switch {
 	case !m.Alive:
 		return health.Down
-	case m.Error != "" || m.Leaving || !m.Ready || m.Grade.Grade.Level() > 0: // m.Grade is the member's self-assessment; level 0 is the best.
+	case m.Error != "" || m.Leaving || !m.Ready || m.Grade.Grade.Level() > 0: // Level 0 is the best health grade.
 		return health.Degraded
 	case m.Draining:
 		return health.Drained

@@ -16,9 +16,8 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// This benchmark measures how long clients lose service when the host that owns a virtual IP (VIP) fails. A lab simulates two hosts
-// and a client in network namespaces. A "contender" is the failover software on the hosts: headgate or keepalived. An "event" is a fault,
-// such as an unplugged link, followed by its repair. Meanwhile, clients keep connecting to the VIP, and record each attempt.
+// This benchmark measures how long clients lose service when the host that owns a virtual IP (VIP) fails. It simulates two hosts and a
+// client in network namespaces, which together are called a lab. The client keeps connecting to the VIP, and records each attempt.
 
 // eventResult holds the effect of one kind of fault on clients, with one entry per repetition.
 type eventResult struct {
@@ -155,11 +154,12 @@ func (b *bench) measureKeepalived(t testing.TB) {
 	t.Helper()
 	lab := viplab.New(t, viplab.Config{Binary: b.opts.headgate, Proxy: b.proxy, Hosts: []string{"a", "b"}, VIPs: viplab.Web("")})
 	b.results.keepalived = &contenderResults{name: "keepalived"}
-	rival := &keepalived{lab: lab, interval: b.opts.advertInterval, running: map[*viplab.Host]*labhost.Process{}}
-	b.measureEvents(t, lab, rival, b.results.keepalived, b.opts.keepalivedRepeats)
+	software := &keepalived{lab: lab, interval: b.opts.advertInterval, running: map[*viplab.Host]*labhost.Process{}}
+	b.measureEvents(t, lab, software, b.results.keepalived, b.opts.keepalivedRepeats)
 }
 
-// measureEvents starts a contender on both hosts, and measures each selected event repeatedly.
+// measureEvents starts a contender on both hosts. The contender is the failover software, headgate or keepalived. The function then
+// measures each selected event repeatedly. An event is a fault, such as an unplugged link, followed by its repair.
 func (b *bench) measureEvents(t testing.TB, lab *viplab.Lab, c contender, results *contenderResults, repeats int) {
 	t.Helper()
 	r := &eventRunner{opts: b.opts, lab: lab, results: results, contender: c, addressWatcher: lab.Watch(t)}
@@ -174,6 +174,7 @@ func (b *bench) measureEvents(t testing.TB, lab *viplab.Lab, c contender, result
 	if len(events) == 0 {
 		return
 	}
+	// keepalived has no status command here, so it needs the watcher to find out which host has the VIP.
 	if k, ok := c.(*keepalived); ok {
 		k.addressWatcher = r.addressWatcher
 	}
@@ -354,11 +355,11 @@ func (r *eventRunner) observe(t testing.TB, key string, began time.Time, minDura
 }
 
 // collectUntilRecovered collects the clients' connection attempts in rounds, until a round has no recent failure, or until the deadline.
-// Each round lasts MaxAttemptTime, which is the longest that one attempt can take. A failure is recent if its attempt began after
-// recentSince. So the first round ignores attempts from before this call, which may still time out although the outage is over.
+// Each round lasts MaxAttemptTime, which is the longest that one attempt can take.
 func (r *eventRunner) collectUntilRecovered(t testing.TB, deadline time.Time) (ipv4, ipv6 []viplab.Attempt) {
 	t.Helper()
 	ipv4Client, ipv6Client := r.clients[0], r.clients[1]
+	// An attempt from before this call may still time out although the outage is over. So its failure does not count as recent.
 	recentSince := time.Now()
 	isRecentFailure := func(a viplab.Attempt) bool { return a.Error != "" && a.Began.After(recentSince) }
 	for {
@@ -369,8 +370,8 @@ func (r *eventRunner) collectUntilRecovered(t testing.TB, deadline time.Time) (i
 		if !stillFailing || time.Now().After(deadline) {
 			return ipv4, ipv6
 		}
-		// TakeAttempts returns only attempts that have ended. One that is still running began at most MaxAttemptTime ago, and the next round must
-		// count it if it fails.
+		// The next round must count the attempts that are still running, which TakeAttempts has not returned yet. They began at most
+		// MaxAttemptTime ago.
 		recentSince = time.Now().Add(-viplab.MaxAttemptTime)
 	}
 }

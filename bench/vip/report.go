@@ -72,29 +72,29 @@ func report(ctx context.Context, out io.Writer, opts options, measured *measurem
 	// "by" is the failover implementation, and "dual" is the time in which both hosts had the VIP. "not over" counts the repetitions in which
 	// clients were still failing when the observation ended.
 	table.Row("event", "by", "failed", "IPv4 ms", "IPv6 ms", "dual ms", "not over")
-	result := map[string]any{}
-	// measured.headgate and measured.keepalived are the failovers of a VIP that is announced by ARP. A nil entry was not measured.
-	result["keepalived"] = map[string]outageSummary{} // stays empty if keepalived was not measured
-	for _, s := range append([]*contenderResults{measured.headgate, measured.keepalived}, measured.withBGP...) {
-		if s == nil {
+	jsonResult := map[string]any{}
+	jsonResult["keepalived"] = map[string]outageSummary{} // stays empty if keepalived was not measured
+	// The first two entries are the failovers of a VIP that is announced by ARP. An entry is nil if it was not measured.
+	for _, implementation := range append([]*contenderResults{measured.headgate, measured.keepalived}, measured.withBGP...) {
+		if implementation == nil {
 			continue
 		}
 		nested := map[string]outageSummary{}
-		if s != measured.headgate {
-			result[s.name] = nested
+		if implementation != measured.headgate {
+			jsonResult[implementation.name] = nested
 		}
-		for _, o := range s.outcomes {
-			outages := o.summary()
+		for _, outcome := range implementation.outcomes {
+			outages := outcome.summary()
 			switch {
-			case o.key == controlEvent: // A run without any fault shows the background noise. It appears only in the table.
-			case s == measured.headgate:
-				result[o.key] = outages
+			case outcome.key == controlEvent: // A run without any fault shows the background noise. It appears only in the table.
+			case implementation == measured.headgate:
+				jsonResult[outcome.key] = outages
 			default:
-				nested[o.key] = outages
+				nested[outcome.key] = outages
 			}
-			table.Row(o.key, s.name, fmt.Sprint(outages.Failed),
-				formatOutages(o.ipv4), formatOutages(o.ipv6), formatSpread(milliseconds(o.splitBrain)),
-				fmt.Sprint(o.unfinished))
+			table.Row(outcome.key, implementation.name, fmt.Sprint(outages.Failed),
+				formatOutages(outcome.ipv4), formatOutages(outcome.ipv6), formatSpread(milliseconds(outcome.splitBrain)),
+				fmt.Sprint(outcome.unfinished))
 		}
 	}
 	if err := table.Write(out); err != nil {
@@ -102,15 +102,15 @@ func report(ctx context.Context, out io.Writer, opts options, measured *measurem
 	}
 	// The keys takeover_1000_* describe the benchmark in which a host takes over 1,000 addresses. The "bystander" is a client of another
 	// address of that host. It is measured before the takeover, during the takeover, and while the addresses move back (the failback).
-	result["takeover_1000_ms"] = figure.SpreadOf(measured.takeovers).Rounded(1)
-	result["takeover_1000_others_ms"] = figure.SpreadOf(measured.bystander.duringTakeover.longest).Rounded(1)
-	result["takeover_1000_others_failed"] = measured.bystander.duringTakeover.failed + measured.bystander.duringFailback.failed
-	result["cluster_start_ms"] = figure.SpreadOf(measured.starts).Rounded(1)
-	result["planned_moves"] = measured.moves
-	result["flows_survived"] = survivalRate(measured.headgate)
-	result["false_failovers"] = measured.falseFailovers
-	// flaps counts the moves of the VIP after three hosts have started at once. While CPU hogs run, falseFailovers counts its moves, and
-	// falseDetections counts how often a healthy host was declared dead.
+	jsonResult["takeover_1000_ms"] = figure.SpreadOf(measured.takeovers).Rounded(1)
+	jsonResult["takeover_1000_others_ms"] = figure.SpreadOf(measured.bystander.duringTakeover.longest).Rounded(1)
+	jsonResult["takeover_1000_others_failed"] = measured.bystander.duringTakeover.failed + measured.bystander.duringFailback.failed
+	jsonResult["cluster_start_ms"] = figure.SpreadOf(measured.starts).Rounded(1)
+	jsonResult["planned_moves"] = measured.moves
+	jsonResult["flows_survived"] = survivalRate(measured.headgate)
+	jsonResult["false_failovers"] = measured.falseFailovers
+	// The last two lines of this text report unwanted moves of the VIP: after three hosts have started at once (flaps), and under CPU stress
+	// (falseFailovers). falseDetections counts how often a healthy host was declared dead under that stress.
 	if _, err := fmt.Fprintf(out, `
 open connections that survived planned_stop   headgate %s, keepalived %s
 planned moves among 3 hosts                   %s
@@ -125,16 +125,16 @@ under %d CPU hogs for %s                       moves: %d; verdicts against livin
 		measured.falseDetections); err != nil {
 		return err
 	}
-	if err := reportStaleness(out, measured.stale, result); err != nil {
+	if err := reportStaleness(out, measured.stale, jsonResult); err != nil {
 		return err
 	}
-	if err := reportBGP(out, measured, result); err != nil {
+	if err := reportBGP(out, measured, jsonResult); err != nil {
 		return err
 	}
-	if err := reportLimits(out, measured, result); err != nil {
+	if err := reportLimits(out, measured, jsonResult); err != nil {
 		return err
 	}
-	return figure.Result(out, result)
+	return figure.Result(out, jsonResult)
 }
 
 func milliseconds(list []time.Duration) []float64 {

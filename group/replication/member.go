@@ -36,7 +36,7 @@ type member struct {
 // startMember starts the goroutines for a new member. Both hosts may have missed records, so this host pulls at once, and tells the member
 // to pull too.
 func (r *Replicator) startMember(ctx context.Context, running *sync.WaitGroup, name string) *member {
-	// A round is the interval between two messages to the same member, and lasts at least shortestRound.
+	// The hosts send each other at most one message per shortestRound.
 	const maxMessagesPerSecond = time.Second / shortestRound
 	m := &member{
 		name: name, outbox: make(chan []byte, maxMessagesPerSecond),
@@ -110,7 +110,7 @@ func (r *Replicator) pull(ctx context.Context, m *member) {
 			cursor = next // "" after the last page
 		} else if errors.Is(err, gossip.ErrOlderRelease) { // the member's release does not support this request
 			cursor = ""
-			// The backoff may end early. After its upgrade, the member sends a Missed notice, which signals pullNeeded.
+			// After an upgrade, the member sends a Missed notice, which signals pullNeeded. Let that signal end the backoff.
 			wakeEarly = m.pullNeeded
 		}
 		pause := cmp.Or(backoff, r.roundInterval())
@@ -122,9 +122,9 @@ func (r *Replicator) pull(ctx context.Context, m *member) {
 
 // pullPage copies one page of the member's records to the local proxy.
 //
-// The member also holds the quota counts of third hosts, each tagged with that host's origin. This host pulls from those hosts directly, so
-// it asks the member to skip their origins. It does not skip a host that is unreachable or has left the group, because only the members can
-// still supply its counts.
+// Each quota count is tagged with an "origin", the ID of the host that has counted it. The member also holds the counts of third hosts.
+// This host gets those from the third hosts directly, so it asks the member to skip their origins. It does not skip a host that is
+// unreachable or has left the group, because only the other members still have its counts.
 func (r *Replicator) pullPage(ctx context.Context, m *member, cursor string) (next string, err error) {
 	req := request{From: r.cfg.Host, List: true, Cursor: cursor}
 	r.mu.Lock()

@@ -19,12 +19,11 @@ import (
 )
 
 const (
+	// The local proxy is normally polled for records once per round. idleInterval applies instead if the proxy has had no records recently,
+	// and the configuration cannot have any group-wide limit.
+	idleInterval = 2 * time.Second
 	// A "round" is the time between two messages to the same host. It lasts roundPerHost for each other host, but at least shortestRound. So a
 	// host sends and receives at most 33 messages a second, whatever the size of the group.
-	//
-	// The local proxy is normally polled for records once per round. It is polled only once per idleInterval if it has had no records
-	// recently, and the configuration cannot have any group-wide limit.
-	idleInterval  = 2 * time.Second
 	shortestRound = 200 * time.Millisecond
 	roundPerHost  = 30 * time.Millisecond
 	// activeFor is how long a host counts as active after its last record.
@@ -69,12 +68,8 @@ type Statistics struct {
 
 // Replicator sends and receives records for the local host. It is safe for concurrent use.
 //
-// For each other host, it keeps a member struct with two goroutines. One sends the messages in the member's outbox. The other "pulls": it
-// fetches all quota counts and ticket keys of the member. A member has three channels that wake these goroutines, and wakeup.Send signals
-// such a channel without blocking:
-//   - recordsMissed: the member has missed records of this host, and must be told so.
-//   - pullNeeded: this host has missed records of the member, and must fetch them.
-//   - reachable: the member has contacted this host, so a failed send can be retried immediately.
+// It runs two goroutines for each other host, called a member. One sends the messages in the member's outbox. The other "pulls": it fetches
+// all quota counts and ticket keys of the member. wakeup.Send wakes these goroutines without blocking.
 type Replicator struct {
 	cfg Config
 
@@ -205,16 +200,16 @@ func (r *Replicator) enqueue(queue *sendQueue, records []record, dropped uint64)
 	r.stats.DroppedRecords += dropped
 	for _, m := range r.members {
 		if proxyStarted {
-			wakeup.Send(m.pullNeeded)
+			wakeup.Send(m.pullNeeded) // makes this host pull from the member
 		}
 		if quotasLost {
-			wakeup.Send(m.recordsMissed)
+			wakeup.Send(m.recordsMissed) // tells the member to pull from this host
 		}
 	}
 }
 
 // broadcast queues the message for every member. If a member's outbox is full, that member is told instead that it has missed records.
-// dropped is the number of records that did not fit into the message.
+// dropped is the number of records that have expired while they were waiting for room in a message.
 func (r *Replicator) broadcast(message []byte, dropped int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -268,8 +263,8 @@ func (r *Replicator) noteMessageFrom(host string, records []byte) (sender *membe
 	defer r.mu.Unlock()
 	sender = r.members[host]
 	if sender == nil {
-		// The host has only just joined. Make the next call of refreshMembers fetch the member list, which starts a full pull from the new host.
-		// Until then, use an empty member, whose nil channels ignore all signals.
+		// The host has only just joined. Clear the time of the last refresh, so that refreshMembers soon finds the host and pulls from it. Until
+		// then, return a placeholder. Its channels are nil, so signals to it do nothing.
 		r.membersRefreshedAt = time.Time{}
 		sender = new(member)
 	}

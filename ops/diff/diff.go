@@ -28,9 +28,10 @@ import (
 	"headgate/sync/source/pluginfolder"
 )
 
-// Daemon gives a comparison access to the running daemon and its nginx. The daemon builds hosts, upstreams and certificates from the
-// Kubernetes objects, and pushes each of them to nginx as a JSON object. The name of such a pushed object, for example "host/shop.test", is
-// called its pointer.
+// Daemon gives a comparison access to the running daemon and its nginx.
+//
+// The daemon pushes each host, upstream and certificate to nginx as a JSON object. A "pointer" is the name of such an object, for example
+// "host/shop.test".
 type Daemon interface {
 	// Object returns the daemon's current version of an object, in the format of luastate.Redacted.
 	Object(ctx context.Context, pointer string) ([]byte, error)
@@ -131,10 +132,10 @@ func (c *comparison) addNote(format string, args ...any) {
 // cannot reproduce.
 func (c *comparison) build(ctx context.Context, objects *snapshot.Snapshot, now time.Time) *compose.Result {
 	configMapProblems := c.useConfigMap(ctx, objects) // applies the settings of an ingress-nginx ConfigMap to c.current
-	options := c.current.Options.Options              // The outer Options only wraps the build options for JSON.
+	options := c.current.Options.Options              // The outer Options is a wrapper that lets the daemon send its build options as JSON.
 	options.ProfileName = nginxconf.ProfileName       // a function, so it is missing from the options that the daemon sends as JSON
-	// The daemon serves a new load balancer address only once it is in the Kubernetes status. This build writes no status, so it must not wait
-	// for one.
+	// The daemon serves a new load balancer address only after it has written the address to the object's status. This build writes no status,
+	// so it would wait forever.
 	options.Addresses.WaitsForStatus = false
 	builder := compose.New(options)
 	c.restoreDaemonState(builder, objects, now)
@@ -160,9 +161,9 @@ func (c *comparison) restoreDaemonState(builder *compose.Builder, objects *snaps
 		c.addNote(
 			"what the daemon serves in place of broken objects cannot be read, and is not compared: run this as root or as the daemon's user")
 	}
-	lastGood.Leases = c.current.Leases // Load balancers keep the IP addresses that they currently have.
-	// The file has last good versions only for the Gateway API routes that are already broken. The new manifests may break another route, and
-	// the daemon would then keep serving the current version of that route. So add the currently valid routes too.
+	lastGood.Leases = c.current.Leases // A lease holds the IP addresses of a load balancer, which must stay the same in this build.
+	// The file covers only the Gateway API routes that are already broken. But the new manifests may break a route that is valid today, and
+	// the daemon would then keep serving today's version. So add the valid routes as last good versions too.
 	routeCount := len(objects.HTTPRoutes) + len(objects.GRPCRoutes) + len(objects.TLSRoutes) + len(objects.TCPRoutes) + len(objects.UDPRoutes)
 	if routeCount > 0 {
 		c.addValidRoutes(&lastGood.Kept, now)
@@ -249,7 +250,7 @@ func (c *comparison) reportReloads(p plan.Plan, desired plan.Desired) {
 			detail = strings.Join(names, ", ")
 		case plan.Listener:
 			detail = strings.Join(diffLists(c.current.Config.Listeners, desired.Config.Listeners), ", ")
-		case plan.Resize: // the pushed objects do not fit into nginx's shared memory, so the plan enlarges it
+		case plan.Resize: // The objects do not fit into nginx's shared memory. desired has its size so far, and the plan has the larger size.
 			detail = fmt.Sprintf("%d MiB to %d MiB", desired.StateBytes>>20, p.StateBytes>>20)
 		default: // the other reasons need no details
 		}
@@ -365,8 +366,8 @@ func (c *comparison) reportProblems(built []problem.Problem, orders []claim.Orde
 		}
 	}
 	before := map[admin.Problem]admin.Problem{}
-	// Only the daemon can detect some problems, such as an unreachable node. This build does not find them, so they would be reported as gone.
-	// Leave them out of before.
+	// Only the daemon can detect some problems, such as an unreachable node. If this build lacks such a problem, that does not mean that the
+	// problem is gone. So leave it out of before, unless this build has found it too.
 	for _, p := range c.current.Problems {
 		_, foundAgain := after[problemKey(p)]
 		if foundAgain || !foundOnlyByDaemon(p, orders) {

@@ -67,13 +67,14 @@ func (p *Proxy) Close() { p.control.Close() }
 // Bootstrap writes the nginx.conf that nginx starts with, unless a valid one exists. If nginx refuses the current settings, Bootstrap
 // tries the last accepted configuration, which loadAccepted returns.
 func (p *Proxy) Bootstrap(ctx context.Context, loadAccepted func() (config.Config, error)) error {
-	// Unlike the unit's other commands, Bootstrap runs as the daemon's user, and so does its `nginx -t`. That test creates files in ProxyDir,
-	// to which nginx's user can write. A symlink there would let nginx's user modify the daemon's files. Setting processConfig.ProxyDir makes
-	// the test use a private folder instead. The setting takes effect only in a new p.nginx.
+	// Unlike the unit's other commands, Bootstrap runs as the daemon's user, and so does its `nginx -t`. That test normally creates files in
+	// ProxyDir. nginx's user could plant a symlink there, and so make the test overwrite one of the daemon's files. Naming the folder in
+	// processConfig makes the test stay out of it. p.nginx must be created again for that to take effect.
 	p.processConfig.ProxyDir = p.paths.ProxyDir
 	p.nginx = nginxproc.New(p.processConfig)
 	acceptedconfig.LogRefused(p.log, p.configErr) // logs nothing if configErr is nil
-	// Create the folders, the default certificate and the Lua code that nginx needs. machine describes them.
+	// Create the folders, the default certificate and the Lua code that nginx needs. The result describes these files and the installed nginx,
+	// and is an input for rendering nginx.conf.
 	machine, err := assemble.Prepare(p.config, p.paths, p.installation, time.Now())
 	if err != nil {
 		return err
@@ -156,13 +157,13 @@ func (p *Proxy) installLastApplied(
 
 // Start starts nginx in the background, and returns when nginx is serving.
 func (p *Proxy) Start(ctx context.Context) error {
-	// EnsureOwnedFolders gives the temporary folders to nginx's user. That is needed at each boot, because the `nginx -t` in Bootstrap has
-	// created them as the daemon's user. So, unlike RepairFolders, this does not log the folders that were changed.
+	// The `nginx -t` in Bootstrap has created the temporary folders as the daemon's user, so give them to nginx's user. That happens at each
+	// boot, so it is not worth a log entry.
 	if _, err := nginxproc.EnsureOwnedFolders(p.paths.Temp); err != nil {
 		return err
 	}
-	// The temporary folders are in memory. PlaceBodies replaces the folders for large bodies with symlinks into paths.Bodies, which is on
-	// disk.
+	// nginx.conf stores large request bodies below paths.Temp, which is in memory. PlaceBodies redirects them with symlinks to paths.Bodies,
+	// which is on disk.
 	_, err := nginxproc.EnsureOwnedFolders(p.paths.Bodies)
 	if err == nil {
 		err = assemble.PlaceBodies(p.paths, assemble.Account{}) // the empty Account means that nginx does not switch users

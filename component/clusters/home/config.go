@@ -30,7 +30,8 @@ func EffectiveConfig(c config.Config) config.Config {
 	c.Clusters = slices.Clone(c.Clusters)
 	for i := range c.Clusters {
 		cluster := &c.Clusters[i]
-		// Make the weight explicit first, because its default depends on the field Home.
+		// A cluster without a weight gets all traffic if it is the home, and otherwise none. So store the present weight before changing Home, or
+		// the traffic would move too.
 		cluster.Weight = new(int(cluster.Share().Weight))
 		cluster.Home = cluster.Name == record.Home
 	}
@@ -72,12 +73,12 @@ func (k *Coordinator) CheckReload(file string, next config.Config) error {
 // home that `headgate clusters home` has chosen. isHome reports whether a kubeconfig points to the current home.
 func reloadError(before, next *config.Config, record clusters.Record, isHome func(kubeconfig string) bool) (key, message string) {
 	chosen := record.Home
-	// Suppose that the group has chosen green as its home, but this host does not list green, and so still serves blue. The reload that adds
-	// green changes this host's effective home. Allow it, so that this host can follow the group, provided that the configured home is still
-	// blue.
+	// Suppose that the group has chosen green as its home, but this host does not list green, and so still serves blue. A reload that adds
+	// green makes green this host's home. Allow that, so that the host can follow the group, as long as the file still marks blue as the
+	// configured home.
 	//
-	// Do not allow it if this host may have listed green before, and has removed it. record.ForgottenClusters counts the clusters that this
-	// host has removed.
+	// The exception is a host that has removed a cluster from its configuration (ForgottenClusters). The name green may then be left over from
+	// that cluster, and a newly added cluster must not become the home just by reusing it.
 	removedOnThisHost := record.ForgottenClusters != 0
 	neverListed := clusterNamed(before, chosen) == nil && !removedOnThisHost
 	if neverListed && isHome(next.Kubeconfig) {
@@ -86,7 +87,7 @@ func reloadError(before, next *config.Config, record clusters.Record, isHome fun
 
 	nextEffectiveHome := homeKubeconfig(next, chosen)
 	if isHome(nextEffectiveHome) {
-		// The effective home stays the same. The configured home may then either stay unchanged, or be updated to the effective home.
+		// The effective home stays the same. Allow the reload if the configured home is unchanged too, or now names the effective home.
 		if next.Kubeconfig == before.Kubeconfig || isHome(next.Kubeconfig) {
 			return "", ""
 		}

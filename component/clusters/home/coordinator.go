@@ -106,7 +106,7 @@ func Component(h *component.Host, d Daemon) (component.Component, *Coordinator) 
 		secrets:                assemble.Secrets(h.Config),
 		enabled:                func() bool { return len(h.CurrentConfig().Clusters) > 1 },
 		isConfiguredKubeconfig: func(kubeconfig string) bool { return clusterNameOf(h.CurrentConfig(), kubeconfig) != "" },
-		homeReadHasFailed:      func() bool { return assemble.ClusterHealth("", d.Watch.Health()).Error != "" },
+		homeReadHasFailed:      func() bool { return assemble.ClusterHealth("", d.Watch.Health()).Error != "" }, // "" is only a label
 		proxyObjectHashes:      d.ProxyObjectHashes,
 		log:                    coordinator.log,
 	})
@@ -185,16 +185,17 @@ func (k *Coordinator) recordHome(ctx context.Context, name string) error {
 	return nil
 }
 
-// overwrittenHome returns the name of the current home if that name has vanished from the record, and otherwise "". wanted is the result of
-// wantedKubeconfig.
+// overwrittenHome detects that the group's record has lost the name of the home by accident. It returns that name, or "". wanted is the
+// result of wantedKubeconfig.
 //
-// For example, the home changes from blue to green while one host is cut off. An administrator then changes the clusters' traffic shares on
-// that host. That host's record is now the newest, and replaces the other hosts' records as a whole, although it names no home. The group
-// would then fall back to blue, the configured home, without any checks. So the caller writes green into the record again.
+// For example, the home changes from blue to green while one host is cut off. That host's record names no home. An administrator then
+// changes the clusters' traffic shares on that host, which makes its record the newest. When the host is back, its record replaces those of
+// all other hosts. The group would fall back to blue, the configured home, without any checks. So the caller writes green into the record
+// again.
 func (k *Coordinator) overwrittenHome(wanted string) string {
 	watched, _ := k.daemon.Watch.Kubeconfig()
 	name := clusterNameOf(k.host.CurrentConfig(), watched)
-	// In the example, the watch is about to leave green, although the record names no home, and the last handover was for green.
+	// In the example, name is green. The watch is about to leave green, the record names no home, and the last handover was for green.
 	if wanted != watched && k.daemon.Clusters.Record().Home == "" && k.currentHandover().To == name {
 		return name
 	}
@@ -215,10 +216,9 @@ func (k *Coordinator) follow(ctx context.Context) error {
 		}
 		homeName := clusterNameOf(k.host.CurrentConfig(), wantedKubeconfig) // "" if the configuration lists no clusters
 		watchedKubeconfig, _ := k.daemon.Watch.Kubeconfig()
-		// A host that was down may learn of the new home before it has the handover. It must first ask the other hosts for the handover, or it
-		// would assign new addresses.
 		switching := wantedKubeconfig != watchedKubeconfig && homeName != ""
-		// lacksHandover is a function, because the sync below can change the answer. A handover's To is the cluster that it is for.
+		// A host that was down may learn of the new home before it has the handover to that home. It must fetch the handover before it switches,
+		// or it would assign new addresses. lacksHandover is a function, because the sync below can change the answer.
 		lacksHandover := func() bool { return switching && k.currentHandover().To != homeName }
 		needsPeriodicSync := homeName != "" || !k.currentHandover().empty()
 		syncIsDue := needsPeriodicSync && time.Since(lastSync) >= handoverSyncPeriod

@@ -17,8 +17,8 @@ import (
 // of these is the "handover". This file replicates it between the gateway hosts. k.layer.current holds this host's copy.
 
 const (
-	// topic is the channel on which gateway hosts replicate the handover. The hosts have another channel for each cluster's share of the
-	// traffic. The handover does not use that one, because it can exceed one message, and is still needed when only one cluster is left.
+	// topic is the channel on which gateway hosts replicate the handover. It is separate from the channel for the clusters' traffic shares,
+	// for two reasons: a handover can exceed one message, and it is still needed when only one cluster is left.
 	topic gossip.Topic = "home"
 
 	callTimeout      = 5 * time.Second

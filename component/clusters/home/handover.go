@@ -17,9 +17,10 @@ import (
 // object in the new home inherits the IP addresses and sticky sessions of the object with the same name in the old home.
 // For example, the Service shop/db has 192.0.2.5 in the cluster blue. When green becomes the home, its shop/db gets that address.
 //
-// The entries identify the inheriting objects by UID. So they have no effect while the old home is served, and no effect on an object that
-// is deleted and created again. A handover is immutable once it has been published. Its JSON is saved in a file, and sent to the other
-// gateway hosts.
+// Each entry of Addresses and Sessions names the inheriting object by its UID. So an entry has no effect while the old home is served, and
+// none on an object that is deleted and created again.
+//
+// A handover is immutable once it has been published. Its JSON is saved in a file, and sent to the other gateway hosts.
 type handover struct {
 	// Number is the version; the hosts keep the handover with the highest Number. It is 0 if the home was never changed.
 	Number uint64 `json:"number"`
@@ -41,9 +42,8 @@ type objectRef struct {
 type carriedAddresses struct {
 	objectRef
 	Addresses []netip.Addr `json:"addresses"`
-	// Replaces holds the addresses that the inheriting object's status had when the home was changed. Once the status differs from them,
-	// headgate has written it, and the override ends. The list is usually empty. It has addresses if the new home was the home once before,
-	// and its statuses still show the addresses of that time.
+	// Replaces holds the addresses that were in the real status when the home was changed. As soon as the status differs from them, headgate
+	// has written it, and the override ends. The list is usually empty, unless the new home was the home once before.
 	Replaces []netip.Addr `json:"replaces,omitempty"`
 }
 
@@ -79,48 +79,49 @@ type gatewayState struct {
 // next returns the handover from the current home to a new home. current describes the current home, and newHomeObjects holds the objects
 // of the new one. webhook is the key of the admission webhook's Secret.
 //
-// Suppose that h was made for the change from blue to green, and the home now moves on to red. The result still has h's entries for
-// green's objects, because the hosts go on serving green for a moment, or permanently if the change fails.
+// The result also keeps the entries of h that the current home needs. Suppose that h was made for the change from blue to green, and the
+// home now moves on to red. The hosts go on serving green for a moment, or permanently if the change fails. So the entries for green's
+// objects must stay.
 func (h *handover) next(current gatewayState, newHomeObjects *snapshot.Snapshot, webhook snapshot.Key) *handover {
-	next := &handover{}
+	result := &handover{}
 	// Keep the entries for objects of the current home. entry.find looks up an entry's object by name and UID.
 	for _, entry := range h.Addresses {
 		if entry.find(current.objects) != nil {
-			next.Addresses = append(next.Addresses, entry)
+			result.Addresses = append(result.Addresses, entry)
 		}
 	}
 	for _, entry := range h.Sessions {
 		if entry.find(current.objects) != nil {
-			next.Sessions = append(next.Sessions, entry)
+			result.Sessions = append(result.Sessions, entry)
 		}
 	}
 	// A lease holds the IP addresses that are allocated to a Service or Gateway.
 	for _, lease := range current.result.Leases {
-		next.carryAddresses(lease, find(newHomeObjects, lease.Owner))
+		result.carryAddresses(lease, find(newHomeObjects, lease.Owner))
 	}
-	// The key of a sticky cookie is derived from the UID of its object, so the successor must go on using the old object's UID. The old object
-	// may itself have inherited a UID, in an earlier change of the home. That FormerUID is then the one to pass on.
+	// The key of a sticky cookie is derived from the UID of its object, so the successor must go on using the old object's UID. If the old
+	// object has itself inherited a UID in an earlier change (FormerUID), pass on that one.
 	for _, key := range stickyObjects(current) {
 		old, successor := find(current.objects, key), find(newHomeObjects, key)
 		if old != nil && successor != nil {
 			former := cmp.Or(old.Metadata().FormerUID, old.Metadata().UID)
-			next.Sessions = append(next.Sessions, carriedSessions{objectRef{key, successor.Metadata().UID}, former})
+			result.Sessions = append(result.Sessions, carriedSessions{objectRef{key, successor.Metadata().UID}, former})
 		}
 	}
 	if secret := findSecret(current.objects, webhook); secret != nil && findSecret(newHomeObjects, webhook) == nil {
-		next.Webhook = new(storeSecret(secret))
+		result.Webhook = new(storeSecret(secret))
 	}
-	return next
+	return result
 }
 
-// carryAddresses lets successor, an object of the new home, inherit the addresses of a lease. successor may be nil. If another controller
-// has written the successor's status, nothing is inherited, and the preview of the change reports the addresses as lost.
+// carryAddresses lets successor, an object of the new home, inherit the addresses of a lease. successor may be nil.
 func (h *handover) carryAddresses(lease ipam.Lease, successor snapshot.Object) {
 	status := addressStatus(successor)
 	addresses := ipam.IPsOf(lease.Served)
 	if status == nil || len(addresses) == 0 || slices.Equal(status.Addresses, addresses) {
 		return
 	}
+	// Never override a status that another controller has written. The preview of the change then reports the addresses as lost.
 	isEmpty := len(status.Addresses) == 0 && !status.HasHostname
 	if status.WrittenByHeadgate || isEmpty {
 		ref := objectRef{Object: lease.Owner, UID: successor.Metadata().UID}
@@ -131,21 +132,21 @@ func (h *handover) carryAddresses(lease ipam.Lease, successor snapshot.Object) {
 // withoutFinished returns the handover without the entries that are no longer needed: the addresses that have been written to a status, and
 // the webhook's Secret once the home has its own. It returns h itself if there is nothing to drop.
 func (h *handover) withoutFinished(objects *snapshot.Snapshot) *handover {
-	next := *h
-	next.Addresses = slices.DeleteFunc(slices.Clone(h.Addresses), func(entry carriedAddresses) bool {
+	result := *h
+	result.Addresses = slices.DeleteFunc(slices.Clone(h.Addresses), func(entry carriedAddresses) bool {
 		object := entry.find(objects)
 		return object != nil && !entry.isStatusUnchanged(object)
 	})
 	if h.Webhook != nil {
 		// A Secret with the same UID is the original in the old home. Another UID means that the new home has created its own.
 		if homeSecret := findSecret(objects, h.Webhook.Meta.Key); homeSecret != nil && homeSecret.UID != h.Webhook.Meta.UID {
-			next.Webhook = nil
+			result.Webhook = nil
 		}
 	}
-	if len(next.Addresses) == len(h.Addresses) && next.Webhook == h.Webhook {
+	if len(result.Addresses) == len(h.Addresses) && result.Webhook == h.Webhook {
 		return h
 	}
-	return &next
+	return &result
 }
 
 // isStatusUnchanged reports whether the object's status is still as it was at the time of the change.

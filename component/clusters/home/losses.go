@@ -165,8 +165,8 @@ func routeFor(host *model.Host, path string) *model.Route {
 // check is weaker, so every change counts as a loss.
 func keepsChecks(old, next *model.Route) bool {
 	allowListChanged := old.Clients != "" && old.Clients != next.Clients // A route's Clients is the ID of its IP allow-list.
-	// Each of a route's Closings describes requests that it must reject, because another rule protects them. For example, a public route for
-	// "/" rejects /admin if it has won the hostname against an object that requires a login there.
+	// A route's Closings are the requests that it must reject. For example, an object that requires a login for /admin has lost its hostname
+	// to an object with a public "/". The route for "/" must then reject /admin.
 	hasFewerRejectRules := len(next.Closings) < len(old.Closings)
 	if allowListChanged || hasFewerRejectRules {
 		return false
@@ -174,7 +174,7 @@ func keepsChecks(old, next *model.Route) bool {
 	if old.Checks == "" {
 		return true
 	}
-	// Route.Checks is a fingerprint that joins the route's checks in one string. The substring test allows next to have additional checks.
+	// Route.Checks joins the route's checks in one string. If next's string contains old's, next has the same checks, and perhaps more.
 	if !strings.Contains(next.Checks, old.Checks) {
 		return false
 	}
@@ -287,8 +287,8 @@ func keepsSourceRanges(old, next *model.Stream) bool {
 
 // compareAddresses reports each IP address that a Service or Gateway serves now, and would not be assigned in the new home.
 func (c *comparison) compareAddresses() {
-	// A lease records the addresses of one Service or Gateway. Served has those that get traffic. Assigned has those that are to be written to
-	// the status, and an address is only served once it is there. The new home's statuses have not been written yet, so use Assigned for it.
+	// A lease records the addresses of one Service or Gateway. An address is first Assigned, and becomes Served once it is in the object's
+	// status. The new home's statuses have not been written yet, so compare its Assigned addresses with the Served addresses of the old home.
 	leases := indexBy(c.next.result.Leases, func(l ipam.Lease) claim.Key { return l.Owner })
 	for _, old := range c.old.result.Leases {
 		kept := ipam.IPsOf(leases[old.Owner].Assigned)

@@ -75,11 +75,11 @@ func union(lists ...[]snapshot.Key) []snapshot.Key {
 	return slices.Compact(all)
 }
 
-// awaitObjects waits until the watch has read the whole cluster, including the given Secrets and ConfigMaps. Want requests such
-// objects, and reports whether they have been read.
+// awaitObjects waits until the watch has read the whole cluster, including the given Secrets and ConfigMaps.
 func awaitObjects(ctx context.Context, watch *kubewatch.Source, secrets, configMaps []snapshot.Key) (*snapshot.Snapshot, error) {
 	began := time.Now()
 	for {
+		// Want asks the watch to fetch the objects, and reports whether it has them all. It does not block.
 		hasSecrets := watch.Want(secrets)                    //nolint:contextcheck // the watches end with watch.Run
 		hasConfigMaps := watch.ConfigMaps().Want(configMaps) //nolint:contextcheck // the watches end with watch.Run
 		if objects, complete := watch.Snapshot(); complete && hasSecrets && hasConfigMaps {
@@ -111,14 +111,13 @@ func (k *Coordinator) compare(ctx context.Context, name string, objects *snapsho
 	present, unknownLosses := k.presentState()
 	p := &preview{losses: unknownLosses}
 	webhookSecret, _ := config.ParseKey(k.host.Config.Webhook.WatchedSecret()) // the zero key without a webhook
-	// A handover gives the new home's objects the addresses and cookie keys of their counterparts in the present home. The present home may
-	// itself have inherited some, at an earlier change, and needs them until this change has succeeded. So the new handover keeps those
-	// entries of the active one.
+	// A handover gives the new home's objects the addresses and cookie keys of their counterparts in the present home. It is derived from the
+	// active handover, whose entries the present home still needs until the change has succeeded.
 	activeHandover := k.layer.current.Load()
 	p.handover = activeHandover.next(present, objects, webhookSecret)
-	// The daemon passes a cluster's objects through a stack of layers, each of which adds or changes objects. The first is k.layer, which
-	// applies the active handover. Apply the new handover in its place. PreviewAbove then applies the remaining layers, which add ACME
-	// certificates, for example.
+	// Prepare the objects as the daemon would. It passes them through a stack of layers, each of which adds or changes objects. The first
+	// layer, k.layer, applies the active handover, so apply the new handover instead. PreviewAbove then runs the remaining layers, such as the
+	// one that adds ACME certificates.
 	objects = withObjects(objects, p.handover.changesTo(objects))
 	objects = k.daemon.PreviewAbove(k.layer, objects)
 	oldHome := clusterNameOf(k.host.CurrentConfig(), present.objects.Kubeconfig)
@@ -165,16 +164,16 @@ func withHome(table *reach.Table, oldHome, newHome string) *reach.Table {
 		}
 		return qualifier
 	}
-	rename := func(node string) string {
+	renameNode := func(node string) string {
 		qualifier := snapshot.QualifierOfNode(node)
 		return snapshot.QualifiedNode(requalify(qualifier), strings.TrimPrefix(node, qualifier+"/"))
 	}
 	out := *table
-	out.Nodes = renameKeys(table.Nodes, rename)
-	out.PodNetworks = renameKeys(table.PodNetworks, requalify)
+	out.Nodes = renameKeys(table.Nodes, renameNode)
+	out.PodNetworks = renameKeys(table.PodNetworks, requalify) // The keys of this map are qualifiers, not node names.
 	out.SpareNodes = nil
 	for _, node := range table.SpareNodes { // the nodes whose NodePorts serve as a fallback
-		out.SpareNodes = append(out.SpareNodes, rename(node))
+		out.SpareNodes = append(out.SpareNodes, renameNode(node))
 	}
 	return &out
 }

@@ -31,7 +31,8 @@ func Kind() filter.Kind {
 		Policy:                   filter.ReadsBlock("authenticate", readBlock),
 		// API keys and identity providers are pushed to the proxy once, and routes refer to them by name.
 		Shared: []filter.Shared{apikey.Shared(), provider.Shared()},
-		// The daemon keeps only those entries of Secrets that some filter may read. ReadsKey selects the entries that these methods need.
+		// The daemon discards the entries of Secrets that no filter needs. ReadsKey reports whether a method may need the entry with this key and
+		// value.
 		ReadsKey: func(key string, value []byte) bool {
 			isKnownKey := hmac.ReadsKey(key) || oidc.ReadsKey(key) || provider.ReadsKey(key)
 			return isKnownKey || apikey.MayBeKeys(value)
@@ -48,16 +49,18 @@ type Filter struct {
 type Entry struct {
 	filter.Origin          // has the field Policy, the "namespace/name" of the policy
 	Methods       []Method `json:"methods"`
-	// Inheritors lists the more specific policies that use this entry's identity claims, because they have no authenticate block.
-	// show:"plain" means that the list holds no secret. stored:"no" means that it is pushed with each route, even if the rest of the entry is
-	// pushed once for all routes.
+	// Inheritors lists the more specific policies that have no authenticate block, and so use this entry's identity claims.
+	//
+	// The tag show:"plain" says that the list holds no secret. A large entry is pushed only once for all routes, but this list differs between
+	// routes. The tag stored:"no" makes it be pushed with each route.
 	Inheritors []string `json:"heirs,omitzero" show:"plain" stored:"no"`
 }
 
 // readBlock parses the block, such as [{jwt: …}, {apiKey: …}]. Each element of the list must set exactly one method.
 //
-// b is the current position in the policy, and collects the errors. b.At returns a position below it, and b.Refuse reports an error. Where
-// a method of b takes the path of a field, "" means the position itself.
+// b collects the errors, and knows which field of the policy is being read, here spec.authenticate. b.At("[0]") moves to
+// spec.authenticate[0]. The first argument of CheckMaxLength and Refuse names a field below that position, and "" means the position
+// itself.
 func readBlock(b *filter.Block, specs *[]Spec) {
 	b.CheckMaxLength("", len(*specs), maxMethods)
 	entry := Entry{Origin: b.Origin, Methods: make([]Method, len(*specs))}

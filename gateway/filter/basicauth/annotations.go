@@ -25,9 +25,7 @@ type satisfyAny bool
 // SatisfiesAny reports whether a request only needs to pass one of the Ingress's access checks (`satisfy: any`).
 func SatisfiesAny(v *annotations.Values) bool { return bool(annotations.Get[satisfyAny](v)) }
 
-// fromIngress adds the filter if the annotations enable password authentication or auth-url. It also extends in.AccessFingerprint, a plain
-// string that must change whenever the set of admitted clients does. For example, `satisfy: any` with an IP allow-list appends " any of <ID
-// of the list>".
+// fromIngress adds the filter if the annotations enable password authentication or auth-url.
 func fromIngress(in *filter.Ingress) {
 	f := Filter{
 		Any:      SatisfiesAny(in.Values),
@@ -42,6 +40,8 @@ func fromIngress(in *filter.Ingress) {
 		return
 	}
 	if f.Any {
+		// AccessFingerprint is a text that must change whenever the set of admitted clients does. So append " any", or " any of <ID of the list>"
+		// if there is an IP allow-list.
 		in.AccessFingerprint += " any"
 		// Only an allow-list lets clients skip authentication. Merely not being on a deny-list is not enough.
 		hasAllowList := false
@@ -65,14 +65,13 @@ func declareAnnotations() []annotations.Annotation {
 	types := []string{"basic", "digest"}
 	formats := []string{"auth-file", "auth-map"}
 	modes := []string{"all", "any"}
-	// A family is a group of annotations that are parsed into one value, here a Password. The first argument of Family is the default of that
-	// value. Each annotation's Parse is built with one of two helpers: Word accepts one of the listed words, and ParsedBy runs the given
-	// parser. Both pass the result to their second argument, which stores it. Needs names the annotation on which this one depends.
+	// Family declares a group of annotations that are parsed into one value. Here that value is a Password, which starts out empty.
 	passwordFamily := annotations.Family(Password{}, []annotations.Of[Password]{{
 		Name: authTypeName,
 		Doc: "Asks clients for the name and password of a user in auth-secret; others get 401. " +
 			"The backend does not get the header Authorization.",
 		Values: annotations.WordValues(types), Default: "none", Example: "basic", Risk: annotations.Low,
+		// Word accepts one of the listed words, and passes it to the function that stores it.
 		Parse: annotations.Word(types, func(v *Password, word string) { v.Digest = word == "digest" }),
 		CheckConflict: func(v *Password) error {
 			if v.Secret.Name == "" {
@@ -84,9 +83,11 @@ func declareAnnotations() []annotations.Annotation {
 		Name: "auth-secret",
 		Doc: "The Secret with the users of auth-type. It has type Opaque and is in the namespace of the Ingress. Without " +
 			"auth-type, and while the Secret is missing or has no valid user, the paths return 503.",
-		Values: "name or namespace/name", Default: "none", Example: "basic-auth", Risk: annotations.Medium, Needs: authTypeName,
-		ImpliesRestriction: true, // The paths fail closed if this annotation is set without auth-type.
-		Parse:              annotations.ParsedBy(annotations.ParseRef, func(v *Password, ref claim.Ref) { v.Secret = ref }),
+		Values: "name or namespace/name", Default: "none", Example: "basic-auth", Risk: annotations.Medium,
+		Needs:              authTypeName, // This annotation depends on auth-type.
+		ImpliesRestriction: true,         // The paths fail closed if this annotation is set without auth-type.
+		// ParsedBy runs a parser, and passes the result to the function that stores it.
+		Parse: annotations.ParsedBy(annotations.ParseRef, func(v *Password, ref claim.Ref) { v.Secret = ref }),
 	}, {
 		Name: "auth-secret-type",
 		Doc: "How auth-secret holds its users: as a file of htpasswd or htdigest in the key auth, " +

@@ -18,8 +18,8 @@ import (
 	"headgate/gateway/snippet"
 )
 
-// Kind describes the filter: its Go type (given as a zero value), that it may restrict access, the Lua module that runs it, and its
-// annotations.
+// Kind returns the entry that registers this filter with the gateway. Prototype identifies the filter's Go type, and Module names the Lua
+// module that runs it.
 func Kind() filter.Kind {
 	const test = "TestSnippetCases"
 	return filter.Kind{
@@ -68,8 +68,8 @@ type Filter struct {
 func New(result *snippet.Result) Filter {
 	rules := &result.Rules
 	program := result.Rules.Program.JSON()
-	// A scope is the program's equivalent of an nginx block. Server stands for the server block, and Paths for the location of each Ingress
-	// path.
+	// A scope holds the rules of one nginx block. Program.Server is the server block. Program.Paths is the location block that each path of
+	// the Ingress would have.
 	serverScope, locationScope := &rules.Program.Server, &rules.Program.Paths
 	// Request headers can be changed before authentication (InputHeaders) or after it (ProxyHeaders).
 	setsHeaders := len(locationScope.InputHeaders) > 0 || len(locationScope.ProxyHeaders) > 0
@@ -113,11 +113,10 @@ func (f Filter) AnswersAll() bool { return f.NoBackend }
 // affects routing, or sets request headers, which the backend might trust.
 func (f Filter) Optional() bool { return !f.RestrictsAccess && !f.AffectsRouting && !f.SetsHeaders }
 
-// Describe lists the rules for display. AddSecret adds the program's hash, which reveals a change of the program but is never shown.
-// AddComputed adds values that headgate has computed, and that no user has written.
+// Describe lists the rules for display.
 func (f Filter) Describe() (s filter.Settings) {
 	for _, line := range f.Summary {
-		// Each rule is shown as a setting whose name is the rule's effect in brackets, and whose value is the rule's source.
+		// Show each rule as a setting. The line "source: effect" becomes a setting with the name "[effect]" and the value "source".
 		const noDefault = ""
 		source, effect, _ := strings.Cut(line, ": ")
 		s = s.Add("["+effect+"]", source, noDefault)
@@ -126,6 +125,8 @@ func (f Filter) Describe() (s filter.Settings) {
 	if f.RestrictsAccess {
 		restriction = filter.IfElse(f.RestrictsAllPaths, "on all paths", "in locations")
 	}
+	// The program may contain secrets, so only its hash is listed, which lets a diff notice a change. The computed values are shown only when
+	// they change.
 	return s.AddSecret("rules", filter.HashPrefix+f.ID).
 		AddComputed("path of the rules", string(f.PathType)+" "+f.Path).
 		AddComputed("rules restrict access", restriction).

@@ -14,8 +14,7 @@ import (
 // stateBuilder assembles a State, which describes this host's addresses, networks and routes, from netlink dumps. Call newStateBuilder,
 // addAddresses, addRoute for each route, and sortedState, in that order.
 //
-// The State leaves out virtual IP addresses (VIPs), because they can move to another host at any time. The functions Addr and Prefix
-// convert the netlink library's types to those of net/netip.
+// The State leaves out virtual IP addresses (VIPs), because they can move to another host at any time.
 type stateBuilder struct {
 	State
 	vips               map[netip.Addr]bool
@@ -38,7 +37,7 @@ func (s *stateBuilder) addAddresses(addresses []netlink.Addr) {
 	// Move the last-resort addresses to the end, so that the others are preferred as sources.
 	slices.SortStableFunc(addresses, func(a, b netlink.Addr) int { return cmp.Compare(a.Flags&lastResort, b.Flags&lastResort) })
 	for _, a := range addresses {
-		ip := Addr(a.IP)
+		ip := Addr(a.IP) // Addr and Prefix convert to the types of net/netip.
 		if !ip.IsGlobalUnicast() || s.vips[ip] || isServiceVIP(a) {
 			continue
 		}
@@ -142,9 +141,9 @@ func (s *stateBuilder) belongsToSkippedAddress(foreign reach.ForeignRoute, r net
 	if r.Protocol != unix.RTPROT_KERNEL {
 		return false
 	}
-	// The kernel has added this route for one of the host's addresses, and addOnLinkRoute has already handled the networks of usable
-	// addresses. An IPv6 route does not say for which address it was added, so assume a skipped address. For an IPv4 route, assume that only
-	// if sourceAddress has found no usable source address.
+	// The kernel has added this route for one of the host's addresses. The caller has already handled the networks of usable addresses, so
+	// this one probably belongs to a skipped address. For IPv6 that must be assumed, because the route does not name its address. For IPv4 it
+	// is assumed only if the route has no usable source address.
 	return foreign.To.Addr().Is6() || !foreign.Source.IsValid()
 }
 
@@ -184,9 +183,10 @@ func (s *stateBuilder) sortedState() State {
 	return s.State
 }
 
-// isServiceVIP recognizes the VIPs of Services and Gateways, which are allocated dynamically and so are not in stateBuilder.vips. It goes
-// by the way in which headgate adds them: as a /32 or /128 with the flag noprefixroute and a limited lifetime. That lifetime is at most a
-// minute, unless the address is on loopback.
+// isServiceVIP recognizes the VIPs of Services and Gateways. They are allocated at run time, and so are not in stateBuilder.vips.
+//
+// headgate adds such an address as a /32 or /128, with the flag noprefixroute and a limited lifetime. On a network interface, that lifetime
+// is at most a minute. On loopback it can be longer, because the address must outlast the draining of connections.
 func isServiceVIP(a netlink.Addr) bool {
 	const loopbackIndex = 1
 	const maxLifetimeSeconds = 60

@@ -16,12 +16,12 @@ import (
 // unprotected, so the draft is attached to that version (snapshot.Meta.Draft), and the paths that it protects reject requests.
 type draft struct {
 	*object // the guessed object, with its kind and name (id)
-	// text is the invalid manifest as JSON. It is saved, so that the draft can be rebuilt after a restart. text.json is nil if parsing the
-	// text alone would not produce this draft again.
+	// text is the invalid manifest as JSON. It is saved, so that the draft can be rebuilt after a restart. text.json is nil if the draft must
+	// not be saved, because its text could then pass as a valid object.
 	text objectText
 	// unknownNamespace is true if the manifest's namespace is invalid.
 	unknownNamespace bool
-	// base and joined cache the argument and the result of the last call to join.
+	// base is the last good version from the last call to join, and joined is the result of that call.
 	base, joined snapshot.Object
 	// renamed is a copy under a unique name, made if another draft has the same name.
 	renamed *draft
@@ -159,8 +159,8 @@ func (r *parseResult) readFileWithSyntaxError(name string, documents []document)
 	r.unserved = fromBrokenFile.objects
 }
 
-// mergeDrafts returns all drafts of the file. They come from four sources, in this order: the invalid documents, the valid documents of a
-// file with a syntax error, the drafts of the previous content, and served objects that have become unrecognizable.
+// mergeDrafts returns all drafts of the file. It starts with those of the invalid documents, and adds three more groups, one in each of its
+// last three loops.
 //
 // before is the result for the file's previous content, and served are the objects that are served for the file.
 func (r *parseResult) mergeDrafts(before parsed, served []*object) []*draft {
@@ -201,9 +201,9 @@ func (r *parseResult) mergeDrafts(before parsed, served []*object) []*draft {
 			handled[d.id] = true
 		}
 	}
-	// A served object that is still not handled is a last good version whose document is garbled beyond recognition. If the object grants
-	// access, as a Secret with passwords does, it must fail closed, because the edit may have removed a user. Having any draft causes that, so
-	// use a copy of the object as its draft.
+	// A served object that is still not handled has no recognizable document in the file. If it grants access, as a Secret with passwords
+	// does, it must fail closed, because the edit may have removed a user. Such an object fails closed as soon as it has a draft, whatever the
+	// draft contains. So a copy of the object will do.
 	for _, o := range served {
 		role := roleOf(o.id.kind)
 		grantsAccess := role == roleCredentials || role == roleEdgePolicy || role == roleGrant
@@ -265,8 +265,8 @@ func (d *draft) join(base snapshot.Object) snapshot.Object {
 	return d.joined
 }
 
-// attachTo returns a copy of the last good version whose Meta.Draft is this draft. If lastGood is nil, it returns a copy of the draft,
-// whose Meta.Draft points to that copy itself.
+// attachTo returns a copy of the last good version whose Meta.Draft is this draft. If there is no last good version, the draft takes its
+// place. Its Meta.Draft then points to itself, which tells the build that the object has never been valid.
 func (d *draft) attachTo(lastGood snapshot.Object) snapshot.Object {
 	draftCopy := copyOfObject(d.value)
 	if lastGood == nil {

@@ -21,13 +21,13 @@ import (
 // folder is a folder of manifest files, with the objects that were last read from them. If a file becomes unreadable or invalid, its
 // previous objects stay in service.
 type folder struct {
-	path          string
-	prefix        string // is put before file names in messages; "" if there is only one folder
-	everRead      bool   // at least one scan has succeeded
-	files         map[string]*file
-	fault         *snapshot.Fault // why the last scan failed, or nil
-	faultWithPath string          // the message of fault with the folder's path in it, for the log and Health
-	diskIdentity  identityOnDisk  // detects that the folder was replaced
+	path             string
+	prefix           string // is put before file names in messages; "" if there is only one folder
+	everRead         bool   // at least one scan has succeeded
+	files            map[string]*file
+	fault            *snapshot.Fault // why the last scan failed, for the snapshot; otherwise nil
+	unreadableReason string          // the same as a sentence that names the folder, for the log and Health; otherwise ""
+	diskIdentity     identityOnDisk  // detects that the folder was replaced
 	// suspicion says why deletions in the last scan may be accidental, for example because the folder is suddenly empty. It is "" if there is
 	// no such reason. It reaches the loss guard through Health.
 	suspicion string
@@ -48,8 +48,8 @@ type folder struct {
 //   - At startup, it can be unknown whether a recently modified file is complete. Its objects then take effect, but the previous
 //     objects that are missing from it also stay in service for a grace period.
 type file struct {
-	stamp           fileStamp
-	stampIsReliable bool // the stamp is old enough that an equal stamp proves equal content
+	stamp           fileStamp // the size, times and inode at the last read
+	stampIsReliable bool      // the stamp is old enough that an equal stamp proves equal content
 	content         []byte
 	parsed
 
@@ -89,7 +89,7 @@ func (f *folder) scan(now time.Time) {
 	if err == nil {
 		f.everRead = true
 		f.fault = nil
-		f.faultWithPath = ""
+		f.unreadableReason = ""
 		return
 	}
 	why := f.explainScanError(err)
@@ -97,7 +97,7 @@ func (f *folder) scan(now time.Time) {
 		why += "; what it last held is still served"
 	}
 	f.fault = &snapshot.Fault{Origin: f.path, Message: "the folder " + why}
-	f.faultWithPath = "the folder " + f.path + " " + why
+	f.unreadableReason = "the folder " + f.path + " " + why
 	f.suspicion = "the folder " + f.path + " cannot be read"
 }
 
@@ -198,78 +198,78 @@ func isManifest(name string) bool {
 // f.saved, the copy that survives restarts.
 func (f *folder) refreshFile(root *os.Root, name string, now time.Time) {
 	path := filepath.Join(f.path, name)
-	known := f.files[name]
-	isNew := known == nil
+	state := f.files[name]
+	isNew := state == nil
 	if isNew {
-		known = &file{}
-		f.files[name] = known
+		state = &file{}
+		f.files[name] = state
 	}
 	// If the grace period for missing objects is over, clear the stamp. The file is then parsed again, which drops those objects.
-	if !known.keepMissingUntil.IsZero() && !now.Before(known.keepMissingUntil) {
-		known.stamp = fileStamp{}
-		known.stampIsReliable = false
+	if !state.keepMissingUntil.IsZero() && !now.Before(state.keepMissingUntil) {
+		state.stamp = fileStamp{}
+		state.stampIsReliable = false
 	}
 	started := time.Now()
-	read, err := f.readFile(root, name, known)
+	read, err := f.readFile(root, name, state)
 	switch {
 	case err != nil:
 		if isNew {
-			known.parsed = f.saved.restore(path, f.origin(name))
+			state.parsed = f.saved.restore(path, f.origin(name))
 		}
-		*known = file{parsed: known.parsed} // Keep the objects, but read the file again next time.
-		known.faults = []snapshot.Fault{{Origin: f.origin(name), Message: whyUnreadable(err)}}
+		*state = file{parsed: state.parsed} // Keep the objects, but read the file again next time.
+		state.faults = []snapshot.Fault{{Origin: f.origin(name), Message: whyUnreadable(err)}}
 	case read.unchanged: // The objects are up to date.
-	case f.beingWritten(path, known, read):
+	case f.beingWritten(path, state, read):
 		if isNew {
-			known.parsed = f.saved.restore(path, f.origin(name))
+			state.parsed = f.saved.restore(path, f.origin(name))
 		}
-		f.postpone(name, known, now) // Keep the previous objects, and scan again later.
+		f.postpone(name, state, now) // Keep the previous objects, and scan again later.
 	default:
-		f.applyContent(name, known, read, now)
+		f.applyContent(name, state, read, now)
 		// File timestamps are coarse. If the file has only just changed, a second write could leave it with the same stamp.
-		known.stampIsReliable = started.Sub(read.stamp.ctime) > time.Second
+		state.stampIsReliable = started.Sub(read.stamp.ctime) > time.Second
 	}
-	if !known.keepMissingUntil.IsZero() {
+	if !state.keepMissingUntil.IsZero() {
 		// Scan again when the grace period ends, but wait at least debounceDelay, the usual pause between a change and a scan.
-		f.scheduleScan(max(debounceDelay, known.keepMissingUntil.Sub(now)))
+		f.scheduleScan(max(debounceDelay, state.keepMissingUntil.Sub(now)))
 	}
 }
 
-// applyContent parses the content that was just read, and merges the result into known, the state of the file from earlier scans.
-func (f *folder) applyContent(name string, known *file, read fileContent, now time.Time) {
+// applyContent parses the content that was just read, and merges the result into the file's state from earlier scans.
+func (f *folder) applyContent(name string, state *file, read fileContent, now time.Time) {
 	path := filepath.Join(f.path, name)
-	hadGracePeriod := !known.keepMissingUntil.IsZero()
-	if hadGracePeriod && read.stamp == known.stamp {
-		return // The file is unchanged, and its grace period is still running. At the end of that period, refreshFile clears known.stamp.
+	hadGracePeriod := !state.keepMissingUntil.IsZero()
+	if hadGracePeriod && read.stamp == state.stamp {
+		return // The file is unchanged, and its grace period is still running. At the end of that period, refreshFile clears state.stamp.
 	}
-	// isNew means that this process has no earlier version of the file. A missing stamp alone does not prove that, because the stamp is also
-	// cleared to force another parse. So the content and the objects must be missing too.
-	hasStamp := known.stamp != fileStamp{}
-	isNew := !hasStamp && known.content == nil && len(known.objects)+len(known.drafts) == 0
+	// The file is new if this process has no earlier version of it. A missing stamp alone does not prove that, because the stamp is also
+	// cleared to force another parse.
+	hasStamp := state.stamp != fileStamp{}
+	isNew := !hasStamp && state.content == nil && len(state.objects)+len(state.drafts) == 0
 	// After a grace period, even the same content must be parsed again, to drop the objects that were kept.
-	canSkipParsing := hasStamp && bytes.Equal(known.content, read.text) && !hadGracePeriod
-	*known = file{stamp: read.stamp, content: read.text, parsed: known.parsed}
-	if len(read.text) == 0 && len(known.objects) > 0 {
+	canSkipParsing := hasStamp && bytes.Equal(state.content, read.text) && !hadGracePeriod
+	*state = file{stamp: read.stamp, content: read.text, parsed: state.parsed}
+	if len(read.text) == 0 && len(state.objects) > 0 {
 		f.suspicion = "the file " + path + " has become empty"
 	}
 	if canSkipParsing {
 		return
 	}
 	result := parse(f.origin(name), read.text)
-	// At startup, a program may have opened the file before the folder was watched, and may still be writing it. That does not matter if the
-	// folder is only read once, without a watch.
+	// At startup, a program may have opened the file before the watch began, and may still be writing it. Without a watch, the folder is read
+	// only once, so the file is taken as it is.
 	mayBeIncomplete := !f.everRead && f.watch != nil && mayHaveEarlierWriter(read, now)
 	// Besides the invalid objects that could be identified, count those whose name or kind cannot be read.
 	hasInvalidObjects := len(result.invalid) > 0 || result.hasUnnamedObject || len(result.namesOfUnknownKind) > 0
 	needsPreviousObjects := mayBeIncomplete || result.hasSyntaxError || hasInvalidObjects
 	// After a restart, the previous objects exist only in the saved copy.
 	if isNew && needsPreviousObjects {
-		known.parsed = f.saved.restore(path, f.origin(name))
+		state.parsed = f.saved.restore(path, f.origin(name))
 	}
 	if mayBeIncomplete {
-		f.keepMissing(name, known, result) // If previous objects are missing, this starts the grace period, and makes mergeWith keep them.
+		f.keepMissing(name, state, result) // If previous objects are missing, this starts the grace period, and makes mergeWith keep them.
 	}
-	known.parsed = result.mergeWith(known.parsed) // Invalid objects keep their last good versions.
+	state.parsed = result.mergeWith(state.parsed) // Invalid objects keep their last good versions.
 	f.saved.enqueue(path, result)                 // saves the valid objects for the next restart
 }
 
@@ -285,8 +285,8 @@ func (f *folder) sortedFiles() []*file {
 	return list
 }
 
-// readFile reads a regular file of the folder. It skips the reading if the stamp in known proves that the file is unchanged.
-func (f *folder) readFile(root *os.Root, name string, known *file) (fileContent, error) {
+// readFile reads a regular file of the folder. It skips the reading if the stamp in state proves that the file is unchanged.
+func (f *folder) readFile(root *os.Root, name string, state *file) (fileContent, error) {
 	// Without O_NONBLOCK, the open of a FIFO would wait for a writer.
 	opened, err := root.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 	if err != nil {
@@ -304,7 +304,7 @@ func (f *folder) readFile(root *os.Root, name string, known *file) (fileContent,
 		return fileContent{}, errTooLarge
 	}
 	current := stampOf(info)
-	if known.stampIsReliable && current == known.stamp {
+	if state.stampIsReliable && current == state.stamp {
 		return fileContent{unchanged: true, stamp: current}, nil
 	}
 	text, err := io.ReadAll(io.LimitReader(opened, maxFileBytes+1))

@@ -61,7 +61,8 @@ func guessObject(d document) (_ snapshot.Object, kind string) {
 	apiObject := guessedKind.New() // an empty object of the kind's Go type, such as *networkingv1.Ingress
 	decodedJSON, strays := decodeWhatFits(manifest, apiObject)
 	if guessedKind.Name == backendTLSPolicyKind {
-		// Without the policy, its Services would get unencrypted requests. A placeholder makes them fail closed instead.
+		// Without the policy, its Services would get unencrypted requests. So return a policy with the same targets that is marked as unreadable,
+		// which makes them fail closed.
 		return unreadablePolicy(apiObject.(metav1.Object), d.json), guessedKind.Name
 	}
 	addAnnotations(apiObject.(metav1.Object), strays, text)
@@ -97,9 +98,11 @@ func identifyingEntriesOf(text []byte) map[string]any {
 	return entries
 }
 
-// completeManifest decodes a document, and fills in missing entries from textEntries, which were found in its raw text. If the document has
-// metadata, only kind is filled in. Otherwise apiVersion, name and namespace are too. The last two are put at the top level, and
-// decodeWhatFits later moves them into metadata like any misplaced key.
+// completeManifest decodes a document, and fills in what it lacks from textEntries, which were found in its raw text. A document that has
+// metadata gets only its kind filled in.
+//
+// name and namespace are put at the top level, although they belong in metadata. decodeWhatFits moves them there later, like any other
+// misplaced key.
 func completeManifest(documentJSON []byte, textEntries map[string]any) map[string]any {
 	var manifest map[string]any
 	if json.Unmarshal(documentJSON, &manifest) != nil || manifest == nil {
@@ -213,14 +216,14 @@ func guessKind(manifest map[string]any) (snapshot.Kind, bool) {
 // for an Ingress, but "serving.knative.dev/v1 Service" is not taken for a Service.
 func closestKind(apiVersion, name string) (snapshot.Kind, bool) {
 	const maxNameLength = 40 // limits the cost of computing edit distances
-	group, _, grouped := strings.Cut(apiVersion, "/")
+	group, _, hasGroup := strings.Cut(apiVersion, "/")
 	if max(len(name), len(group)) > maxNameLength {
 		return snapshot.Kind{}, false
 	}
-	// A manifest with a built-in group is not another project's object, so it may be meant as any supported kind. The group of a CRD always
-	// has a dot, so a group without one, such as "extensions", counts as built-in. So do the two groups of Kubernetes named here.
-	mayBeCRD := grouped && strings.Contains(group, ".")
-	builtIn := !mayBeCRD || group == "networking.k8s.io" || group == "discovery.k8s.io"
+	// Only the group of a CRD can belong to another project. With a group that is built into Kubernetes, the name alone decides. A CRD's group
+	// always has a dot, so a group such as "extensions" is built in. So are the groups of Ingresses and EndpointSlices.
+	mayBeCRD := hasGroup && strings.Contains(group, ".")
+	isBuiltInGroup := !mayBeCRD || group == "networking.k8s.io" || group == "discovery.k8s.io"
 	for _, typos := range []int{0, 1, 2} { // Prefer the kind with the fewest typos.
 		// Once typos are allowed, any other group of Kubernetes, such as "gateway.networking.k8s.io", is plausible too.
 		otherKubernetesGroup := typos > 0 && strings.HasSuffix(group, ".k8s.io")
@@ -234,7 +237,7 @@ func closestKind(apiVersion, name string) (snapshot.Kind, bool) {
 			if spelling.Distance(strings.ToLower(name), strings.ToLower(k.BareName())) > typos {
 				continue
 			}
-			if builtIn || otherKubernetesGroup || spelling.Distance(group, k.Group) <= typos {
+			if isBuiltInGroup || otherKubernetesGroup || spelling.Distance(group, k.Group) <= typos {
 				return k, true
 			}
 		}

@@ -32,29 +32,30 @@ func newKind(k snapshot.Kind) *kind {
 // kindOf looks up a manifest's kind. For an unsupported kind it returns nil, plus an error message if the kind looks like a typo.
 func kindOf(apiVersion, name string) (*kind, string) {
 	group, version, _ := strings.Cut(apiVersion, "/")
-	known, isKnownName := snapshot.KindNamed(name)
-	// Two API groups can have a kind of the same name. The second one is registered as NAME.GROUP, such as "BlockAffinity.projectcalico.org",
-	// and takes precedence if the manifest has that group.
+	registered, isKnownName := snapshot.KindNamed(name)
+	// Two API groups can have a kind of the same name. The second kind is then registered as NAME.GROUP, such as
+	// "BlockAffinity.projectcalico.org". Prefer that entry if it exists for the manifest's group.
 	//
-	// Foreign kinds, the policies of other gateway products, are registered in that form too. Leave them to foreignKind below, which accepts
-	// them in any API version.
+	// The policies of other gateway products (Foreign) are registered in that form too. Skip them here, because foreignKind below accepts them
+	// in any API version.
 	if qualified, found := snapshot.KindNamed(name + "." + group); found && !qualified.Foreign() {
-		known = qualified
+		registered = qualified
 	}
-	isOlderVersion := group == known.Group && slices.Contains(known.OlderVersions, version)
-	versionSupported := apiVersion == known.APIVersion() || isOlderVersion
+	isOlderVersion := group == registered.Group && slices.Contains(registered.OlderVersions, version)
+	versionSupported := apiVersion == registered.APIVersion() || isOlderVersion
 	if isKnownName && versionSupported {
-		known.List = known.ListAt(version) // The embedded List supplies the methods New and Trim, which depend on the version's Go types.
-		return newKind(known), ""
+		registered.List = registered.ListAt(version) // An older version may have other Go types. This selects the New and Trim methods for them.
+		return newKind(registered), ""
 	}
 	if policy, ok := foreignKind(apiVersion, name); ok {
 		return newKind(policy), ""
 	}
+	// These old versions have their own readers, which convert them to v1.
 	switch apiVersion + " " + name {
 	case "networking.k8s.io/v1beta1 Ingress", "extensions/v1beta1 Ingress":
-		return &kind{known, readIngressV1beta1}, ""
+		return &kind{registered, readIngressV1beta1}, ""
 	case "networking.k8s.io/v1beta1 IngressClass":
-		return &kind{known, readIngressClassV1beta1}, ""
+		return &kind{registered, readIngressClassV1beta1}, ""
 	}
 	return nil, suggestKind(apiVersion, name)
 }

@@ -13,9 +13,9 @@ import (
 // A document is one YAML document of a file. d.line is its first line, and d.node is its tree, which may be nil. The lines in that tree
 // count from the start of the document, so adding d.lineOffset gives a line of the file.
 
-// item returns the i-th entry of a List's "items" as a document of its own. raw is the entry's JSON. The entry inherits d.salvaged, which
-// is true if the List was repaired after a syntax error, and d.text, the List's text before that repair.
+// item returns the i-th entry of a List's "items" as a document of its own. raw is the entry's JSON.
 func (d document) item(i int, raw []byte) document {
+	// If the List had a syntax error, its entries count as repaired (salvaged) too, and keep the List's original text.
 	inner := document{line: d.line, json: raw, lineOffset: d.lineOffset, salvaged: d.salvaged, text: d.text}
 	if list := child(d.node, "items"); list != nil && list.Kind == yaml.SequenceNode && i < len(list.Content) {
 		inner.node = list.Content[i]

@@ -29,9 +29,9 @@ type object struct {
 	id    objectID
 	value snapshot.Object
 	sum   checksum
-	// duplicate is nil unless this object repeats an earlier definition, with different content. Only the earlier definition is served, but
-	// this one may ask for access control, which must not be lost. So this object becomes a draft: it is never served, but the paths that it
-	// protects fail closed. duplicate caches that draft.
+	// duplicate is nil unless the object is defined twice, with different content, and this is the second definition. Only the first one is
+	// served. But the access control of the second must not be lost, so it becomes a draft, whose protected paths fail closed. This field
+	// caches that draft.
 	duplicate *draft
 }
 
@@ -45,13 +45,13 @@ type checksum struct {
 // best-effort reading that lets its access control fail closed. For example, an edit may add a password annotation to an Ingress, and
 // also misspell a field. The draft shows that the Ingress must no longer be served without a password.
 type parseResult struct {
-	parsed                          // the objects, drafts and faults, and the counts of ignored kinds
+	parsed                          // what is kept for the file: its objects, drafts and faults, and the counts of ignored kinds
 	hasSyntaxError     bool         // If it is set, none of the new content's objects is served.
 	invalid            []objectID   // the objects that are present but invalid
 	hasUnnamedObject   bool         // some object has no readable name
 	namesOfUnknownKind []string     // the names of objects whose kind or apiVersion is missing or wrong
 	texts              []objectText // the JSON of the valid objects
-	unserved           []*object    // the valid objects of a file with a syntax error; those that have changed become drafts
+	unserved           []*object    // the valid objects of a file with a syntax error; they can only become drafts
 	// defaultNamespace is used for objects without a namespace. "" means "default".
 	defaultNamespace string
 }
@@ -81,7 +81,8 @@ func parseIn(namespace, name string, content []byte) *parseResult {
 
 func formatOrigin(name string, line int) string { return fmt.Sprintf("%s:%d", name, line) }
 
-// mergeWith combines the result with the file's previous result, and returns what to serve. An invalid object keeps its last good version.
+// mergeWith combines the result with what was kept of the file's previous content, and returns what to serve. An invalid object keeps its
+// last good version.
 // An unchanged object keeps its pointer, because snapshots are compared by pointer.
 func (r *parseResult) mergeWith(before parsed) parsed {
 	if r.hasSyntaxError {
@@ -279,10 +280,11 @@ func (r *parseResult) addObject(fileName string, d document, h header, k *kind) 
 	if value == nil { // The object is valid, but headgate has no use for it.
 		return
 	}
-	if h.APIVersion != k.APIVersion() && !k.Foreign() { // Another product's policy (Foreign) may have any version.
+	// Warn about an outdated apiVersion. The policies of other gateway products (Foreign) may have any version.
+	if h.APIVersion != k.APIVersion() && !k.Foreign() {
 		r.faults = append(r.faults, snapshot.Fault{Origin: formatOrigin(fileName, d.line), Kind: id.kind, Key: id.key, Warning: true,
 			Message: h.APIVersion + " is an old version that no cluster serves any more; it was converted: write apiVersion: " + k.APIVersion() +
-				renamedFields(value)})
+				renamedFields(value)}) // names the fields that the new version has renamed, if any
 	}
 	o := &object{id: id, value: value, sum: checksumOf(d)}
 	meta := o.meta()

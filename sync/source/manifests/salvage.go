@@ -65,19 +65,19 @@ func objectStart(line []byte) string {
 // splitConcatenatedObjects separates objects that have no "---" between them, as after `cat a.yaml b.yaml`.
 func splitConcatenatedObjects(whole rawDocument) []rawDocument {
 	parts := []rawDocument{{linesBefore: whole.linesBefore}}
-	seen := map[string]bool{}
+	startsOfObject := map[string]bool{}
 	linesBefore := whole.linesBefore
 	for line := range lines(whole.text) {
 		if start := objectStart(line); start != "" && !bytes.HasPrefix(line, []byte("{{")) { // "{{" begins a Helm template action.
-			// seen holds the starts of the current object. A repeated start begins a new object, such as the second "apiVersion:" after
-			// "apiVersion:" and "kind:". But if an object has only had "kind:", a second "kind:" is more likely a line that was pasted twice, and
-			// the same goes for "apiVersion:". A repeated "{" always begins a new JSON object.
-			beginsNewObject := seen[start] && (len(seen) > 1 || start == "{")
+			// A repeated start normally begins a new object, such as a second "apiVersion:" after "apiVersion:" and "kind:". But two "kind:" lines
+			// without an "apiVersion:" are more likely one line that was pasted twice, and vice versa. So the current object must have had two
+			// different starts. A JSON object has only the start "{", so a second "{" is enough.
+			beginsNewObject := startsOfObject[start] && (len(startsOfObject) > 1 || start == "{")
 			if beginsNewObject {
 				parts = append(parts, rawDocument{linesBefore: linesBefore})
-				clear(seen)
+				clear(startsOfObject)
 			}
-			seen[start] = true
+			startsOfObject[start] = true
 		}
 		last := &parts[len(parts)-1]
 		last.text = append(last.text, line...)
@@ -152,33 +152,33 @@ func (y *yamlReader) repair(text []byte) []byte {
 	if looksLikeJSON(text) { // The JSON may be truncated, so close its open brackets.
 		text = slices.Concat(bytes.TrimRight(text, ", \n"), []byte(missingClosingBrackets(string(text))))
 	}
-	d := newRepairLines(text)
-	errorLine := y.firstErrorLine(d)
+	repaired := newRepairLines(text)
+	errorLine := y.firstErrorLine(repaired)
 	for range maxRepairs {
 		if errorLine == noErrorLine || y.repairBudget < 0 {
 			break
 		}
-		d, errorLine = y.bestEdit(d, errorLine)
+		repaired, errorLine = y.bestEdit(repaired, errorLine)
 	}
 	if errorLine != noErrorLine {
 		return nil
 	}
-	return d.bytes()
+	return repaired.bytes()
 }
 
 // bestEdit applies the single-line edit that moves the first error furthest down, and returns the new error line. If no edit helps, it
 // blanks the line with the error.
-func (y *yamlReader) bestEdit(d repairLines, errorLine int) (repairLines, int) {
+func (y *yamlReader) bestEdit(current repairLines, errorLine int) (repairLines, int) {
 	withLine := func(i int, line string) repairLines {
-		next := slices.Clone(d)
+		next := slices.Clone(current)
 		next[i] = line
 		return next
 	}
 	var best repairLines
 	furthest := errorLine
-	for _, i := range d.suspects(errorLine) {
-		for _, line := range d.corrections(i) {
-			if furthest == noErrorLine || y.repairBudget < 0 || line == d[i] { // already repaired, out of budget, or no change
+	for _, i := range current.suspects(errorLine) {
+		for _, line := range current.corrections(i) {
+			if furthest == noErrorLine || y.repairBudget < 0 || line == current[i] { // already repaired, out of budget, or no change
 				continue
 			}
 			next := withLine(i, line)
@@ -190,7 +190,7 @@ func (y *yamlReader) bestEdit(d repairLines, errorLine int) (repairLines, int) {
 	}
 	if best == nil {
 		// Find the nearest line with content at or above errorLine. neighbour skips the line that it is given, hence the +1.
-		lastLineWithContent := d.neighbour(errorLine+1, searchUp)
+		lastLineWithContent := current.neighbour(errorLine+1, searchUp)
 		best = withLine(lastLineWithContent, "")
 		furthest = y.firstErrorLine(best)
 	}
@@ -204,8 +204,8 @@ func (discardYAML) UnmarshalYAML(func(any) error) error { return nil }
 
 // firstErrorLine returns the index of the line with the first syntax error. It uses version 2 of the YAML library, because version 3
 // reports the start of the enclosing mapping instead.
-func (y *yamlReader) firstErrorLine(d repairLines) int {
-	text := d.bytes()
+func (y *yamlReader) firstErrorLine(candidate repairLines) int {
+	text := candidate.bytes()
 	y.repairBudget -= len(text) + parseCost
 	decoder := yamlv2.NewDecoder(bytes.NewReader(text))
 	for {
@@ -213,7 +213,7 @@ func (y *yamlReader) firstErrorLine(d repairLines) int {
 		case errors.Is(err, io.EOF):
 			return noErrorLine
 		case err != nil:
-			return min(textfile.YAMLError(err, text).Line, len(d)) - 1 // Line counts from 1, and may be past the last line.
+			return min(textfile.YAMLError(err, text).Line, len(candidate)) - 1 // Line counts from 1, and may be past the last line.
 		}
 	}
 }
@@ -232,21 +232,21 @@ func newRepairLines(text []byte) repairLines {
 		}
 		return -1 // drops the character
 	}, debris.ReplaceAllString(string(text), ""))
-	d := repairLines(strings.Split(printable, "\n"))
+	cleaned := repairLines(strings.Split(printable, "\n"))
 	// If the whole document is indented with tabs, each tab becomes two spaces. Otherwise a tab's width is guessed from the nearby lines.
-	onlyTabs := !slices.ContainsFunc(d, func(line string) bool { return strings.HasPrefix(line, " ") && !isBlankOrComment(line) })
-	for i, line := range d {
+	onlyTabs := !slices.ContainsFunc(cleaned, func(line string) bool { return strings.HasPrefix(line, " ") && !isBlankOrComment(line) })
+	for i, line := range cleaned {
 		indent := line[:indentOf(line)]
 		if !strings.Contains(indent, "\t") || isBlankOrComment(line) {
 			continue
 		}
 		if onlyTabs {
-			d[i] = indented(line, len(strings.ReplaceAll(indent, "\t", "  ")))
+			cleaned[i] = indented(line, len(strings.ReplaceAll(indent, "\t", "  ")))
 		} else {
-			d[i] = indented(line, d.likelyIndent(i))
+			cleaned[i] = indented(line, cleaned.likelyIndent(i))
 		}
 	}
-	return d
+	return cleaned
 }
 
 func indentOf(line string) int { return len(line) - len(strings.TrimLeft(line, " \t")) }

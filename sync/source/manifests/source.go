@@ -16,9 +16,11 @@
 //   - A file with a syntax error keeps all its previous objects.
 //   - A missing or unreadable folder keeps everything. To remove objects, remove their files.
 //
-// This also holds after a restart, because Config.StateDir has a copy of each file's served objects. In addition, an invalid manifest
-// is read on a best-effort basis as a draft, so that any access control in it fails closed. For example, if an edit adds a login to an
-// Ingress but also has a typo, the last good version must not go on serving without that login.
+// This also holds after a restart, because Config.StateDir has a copy of each file's served objects.
+//
+// Keeping the last good version must not bypass access control. For example, an edit adds a login to an Ingress, but also has a typo. The
+// last good version has no login, so it must stop serving. To notice this, the package reads as much of an invalid manifest as it can. The
+// result is called a draft, and any access control in it fails closed.
 package manifests
 
 import (
@@ -158,15 +160,15 @@ func (s *Source) Health() Health { return *s.health.Load() }
 func (s *Source) updateHealth(previousReasons []string, now time.Time) {
 	var reasons []string
 	for i, f := range s.folders {
-		if f.faultWithPath != "" { // why the folder cannot be read
-			reasons = append(reasons, f.faultWithPath)
+		if f.unreadableReason != "" {
+			reasons = append(reasons, f.unreadableReason)
 		}
-		switch f.faultWithPath {
+		switch f.unreadableReason {
 		case previousReasons[i]: // unchanged, so there is nothing to log
 		case "":
 			s.log.Info("the folder of manifests can be read again", "folder", f.path)
 		default:
-			s.log.Warn("a folder of manifests cannot be read", "reason", f.faultWithPath)
+			s.log.Warn("a folder of manifests cannot be read", "reason", f.unreadableReason)
 		}
 	}
 	last := s.Health()
@@ -215,7 +217,8 @@ func (s *Source) Run(ctx context.Context) error {
 		w.Follow(s.paths()) // Also watch the targets of links that the scan has found.
 		s.saveFirstSeenTimes()
 		s.lastGoodStore.save(s.folders)
-		// A folder asks for an early rescan while one of its files may be incomplete. Calls of Rescan must wait for that to end.
+		// rescanAfter is set while a file of the folder may be incomplete. The pending calls of Rescan return only when no folder has such a
+		// file.
 		hasIncompleteFile := slices.ContainsFunc(s.folders, func(f *folder) bool { return f.rescanAfter > 0 })
 		if !hasIncompleteFile {
 			for _, scanned := range waiting {
@@ -290,7 +293,7 @@ func (s *Source) scan(now time.Time) {
 	allFoldersRead := true
 	previousReasons := make([]string, len(s.folders))
 	for i, f := range s.folders {
-		previousReasons[i] = f.faultWithPath
+		previousReasons[i] = f.unreadableReason
 		f.scan(now)
 		allFoldersRead = allFoldersRead && f.everRead
 	}
@@ -349,8 +352,8 @@ func (s *Source) assemble(now time.Time) *snapshot.Snapshot {
 			}
 		}
 	}
-	// Join each draft with the last good version of its object, so that the draft's access control fails closed. If join returns nil, the
-	// object is left out of the snapshot. That is how an invalid ReferenceGrant fails closed, for example: it grants nothing.
+	// join attaches a draft to the last good version of its object, so that the draft's access control fails closed. It returns nil if the
+	// object must be left out instead. For example, an invalid ReferenceGrant is left out, so that it grants nothing.
 	for id, d := range drafts {
 		lastGoodVersion := byKind[id.kind][id.key] // nil if there is none
 		if joined := d.join(lastGoodVersion); joined != nil {

@@ -19,8 +19,9 @@ import (
 const (
 	// slowWriterThreshold is how long a file may be open for writing before that is reported.
 	slowWriterThreshold = 10 * time.Second
-	// truncationLag is how long a newly emptied file counts as being written, if inotify is the only way to detect a writer. The kernel sends
-	// the inotify event only after it has freed the file's blocks, so the file can look empty before the event arrives.
+	// truncationLag is how long a newly emptied file counts as being written. A writer that truncates a file causes an inotify event only
+	// after the kernel has freed the file's blocks. Until then, the file looks empty and shows no sign of a writer. This matters only if no
+	// file lease can be taken.
 	truncationLag = time.Second
 	// startGrace is the length of the grace period at startup. For this long after its last write, a file may still be incomplete, because a
 	// writer may have opened it before headgate started.
@@ -49,10 +50,9 @@ func writerByLease(opened *os.File) writerState {
 	return noWriter
 }
 
-// beingWritten reports whether the content that was just read may be incomplete. known is the state of the file from earlier scans. A
-// stamp is the metadata, such as size and times, by which a change is detected.
-func (f *folder) beingWritten(path string, known *file, read fileContent) bool {
-	wasEmptied := len(read.text) == 0 && len(known.objects) > 0
+// beingWritten reports whether the content that was just read may be incomplete. state holds what earlier scans have found.
+func (f *folder) beingWritten(path string, state *file, read fileContent) bool {
+	wasEmptied := len(read.text) == 0 && len(state.objects) > 0
 	switch {
 	case read.writer == activeWriter:
 		return true
@@ -63,7 +63,7 @@ func (f *folder) beingWritten(path string, known *file, read fileContent) bool {
 	case read.writer == unknownWriter && wasEmptied && within(time.Now(), read.stamp.ctime, truncationLag):
 		return true // The file was emptied a moment ago.
 	}
-	// A writer may have been active during the read, and have finished since. The stamp has then changed.
+	// A writer may have been active during the read, and have finished since. The file's stamp (its size, times and inode) has then changed.
 	info, err := os.Stat(path)
 	return err == nil && stampOf(info) != read.stamp
 }
@@ -71,22 +71,22 @@ func (f *folder) beingWritten(path string, known *file, read fileContent) bool {
 func within(now, then time.Time, limit time.Duration) bool { return now.Sub(then).Abs() < limit }
 
 // postpone keeps a file's previous objects while it is being written, and schedules another scan. It reports a slow writer as a fault.
-func (f *folder) postpone(name string, known *file, now time.Time) {
-	if known.writtenSince.IsZero() {
-		known.writtenSince = now
+func (f *folder) postpone(name string, state *file, now time.Time) {
+	if state.writtenSince.IsZero() {
+		state.writtenSince = now
 	}
-	known.stampIsReliable = false // Read the file again, even if its stamp stays the same.
-	if !known.keepMissingUntil.IsZero() {
-		// keepMissing has started a grace period, because it suspected a writer. A real writer has been detected since, so end that period. Clear
-		// the stamp, so that the file is parsed again later.
-		known.keepMissingUntil = time.Time{}
-		known.stamp = fileStamp{}
+	state.stampIsReliable = false // Read the file again, even if its stamp stays the same.
+	if !state.keepMissingUntil.IsZero() {
+		// The file is in the grace period of the startup, which only guards against a possible writer. This writer is certain, so end that
+		// period. Clear the stamp, so that the file is parsed again later.
+		state.keepMissingUntil = time.Time{}
+		state.stamp = fileStamp{}
 	}
-	waited := now.Sub(known.writtenSince)
+	waited := now.Sub(state.writtenSince)
 	// Poll with a growing delay, because not every writer causes an event when it finishes.
 	f.scheduleScan(max(debounceDelay, waited))
 	if waited >= slowWriterThreshold || f.watch == nil { // Without a watch, the folder is read only once, so warn at once.
-		known.writeWarning = &snapshot.Fault{Origin: f.origin(name), Message: "the file is not read while a program has it open for writing: " +
+		state.writeWarning = &snapshot.Fault{Origin: f.origin(name), Message: "the file is not read while a program has it open for writing: " +
 			"let the program finish, or end it; what the file last held is still served"}
 	} else {
 		// Also scan no later than the moment at which the writer must be reported as slow.
@@ -103,7 +103,7 @@ func mayHaveEarlierWriter(read fileContent, now time.Time) bool {
 
 // keepMissing keeps serving the objects that a possibly incomplete file lacks, until the file changes or startGrace is over. The
 // objects that the file does contain take effect at once.
-func (f *folder) keepMissing(name string, known *file, r *parseResult) {
+func (f *folder) keepMissing(name string, state *file, r *parseResult) {
 	present := map[objectID]bool{}
 	for _, o := range r.objects {
 		present[o.id] = true
@@ -111,15 +111,16 @@ func (f *folder) keepMissing(name string, known *file, r *parseResult) {
 	for _, id := range r.invalid { // objects that are in the file, but invalid
 		present[id] = true
 	}
-	anyMissing := slices.ContainsFunc(known.objects, func(o *object) bool { return !present[o.id] })
+	anyMissing := slices.ContainsFunc(state.objects, func(o *object) bool { return !present[o.id] })
 	// A file with a syntax error keeps all its previous objects anyway.
 	if r.hasSyntaxError || !anyMissing {
 		return
 	}
-	// Treat the file as if it had an object without a readable name. That could be any of the missing objects, so none counts as deleted.
+	// Make the caller keep the missing objects, by pretending that the file has an object without a readable name. That could be any of the
+	// missing objects, so none of them counts as deleted.
 	r.hasUnnamedObject = true
-	known.keepMissingUntil = known.stamp.mtime.Add(startGrace)
-	known.writeWarning = &snapshot.Fault{Origin: f.origin(name), Warning: true, Message: fmt.Sprintf(
+	state.keepMissingUntil = state.stamp.mtime.Add(startGrace)
+	state.writeWarning = &snapshot.Fault{Origin: f.origin(name), Warning: true, Message: fmt.Sprintf(
 		"the file lost objects just before headgate started, and may not be complete yet: they are still served for up to %.0f minutes; "+
 			"touch the file to remove them now",
 		startGrace.Minutes())}

@@ -17,12 +17,11 @@ import (
 
 // An alias is an additional hostname from the server-alias or from-to-www-redirect annotation. It either serves a copy of the original
 // host or redirects to it. For example, www.example.com may be an alias of the original host example.com.
-//
-// A core.Entry is the build state of one Ingress. Its field Served is the version in use: the newest one, or the last good version
-// while the newest is invalid. An AliasClaim is the request of one Ingress for one alias.
 
-// chooseAlias returns the oldest valid request to use a hostname as an alias, or nil, and warns about the other requests. ingressesWithRule
-// are the Ingresses that have a rule for that hostname. Such a rule always wins over an alias.
+// chooseAlias decides whether the hostname in key becomes an alias. An AliasClaim is the request of one Ingress for that. chooseAlias
+// returns the oldest valid request, or nil, and warns about the other requests.
+//
+// ingressesWithRule are the Ingresses that name the hostname in spec.rules. Such a rule always wins over an alias.
 func (st *Stage) chooseAlias(key model.HostKey, ingressesWithRule []*core.Entry) *core.AliasClaim {
 	var winner *core.AliasClaim
 	var problems []problem.Problem
@@ -31,19 +30,19 @@ func (st *Stage) chooseAlias(key model.HostKey, ingressesWithRule []*core.Entry)
 		if alias.Entry.ClosedReason == core.OverMemoryQuota { // The Ingress exceeds its memory quota, which is reported elsewhere.
 			continue
 		}
-		// why is the reason for rejecting the request, or "". Once there is a winner, a request is only accepted if it asks for the same thing.
-		// It then adds nothing to the host, so WhyAliasRefused need not examine it.
-		why := st.whyAliasNameIsTaken(key, alias, ingressesWithRule, winner)
-		if why == "" && winner == nil {
-			why = st.WhyAliasRefused(alias)
+		// Accept the request if the name is free, and the Ingress may copy its host. After a winner is found, the name is free only for identical
+		// requests. Those change nothing, so they skip the second test.
+		whyRejected := st.whyAliasNameIsTaken(key, alias, ingressesWithRule, winner)
+		if whyRejected == "" && winner == nil {
+			whyRejected = st.WhyAliasRefused(alias)
 		}
-		if why == "" {
+		if whyRejected == "" {
 			if winner == nil {
 				winner = &alias
 			}
 			continue
 		}
-		problems = append(problems, aliasConflictWarning(alias, why))
+		problems = append(problems, aliasConflictWarning(alias, whyRejected))
 		// Suppose that an Ingress with a login loses its alias to a public Ingress for the same Service. Clients could then reach the Service
 		// under that name without the login. Record the conflict, so that a later stage can reject or report such requests.
 		wouldServeContent := !alias.Redirect && !alias.Withdrawn // Withdrawn: the newest version no longer has the alias.
@@ -52,7 +51,7 @@ func (st *Stage) chooseAlias(key model.HostKey, ingressesWithRule []*core.Entry)
 			conflicts = append(conflicts, core.HostConflict{Winner: key, Loser: alias.OriginalHost, LosingObject: alias.Entry.Served.Key()})
 		}
 	}
-	st.Gaps.SetConflicts("alias", key, conflicts)
+	st.Gaps.SetConflicts("alias", key, conflicts) // Both calls replace what the build step "alias" has last reported for this hostname.
 	st.AllProblems.Set("alias", key.Text(), problems)
 	return winner
 }
@@ -93,7 +92,8 @@ func (st *Stage) WhyAliasRefused(alias core.AliasClaim) string {
 	if alias.Redirect {
 		return ""
 	}
-	entries := st.Inputs.IngressesByHost[alias.OriginalHost] // the Ingresses of the original host, oldest first
+	// entries are the Ingresses of the original host, oldest first. Served is the version of each that is in use.
+	entries := st.Inputs.IngressesByHost[alias.OriginalHost]
 	if owner := entries[0].Served; owner.Meta.Namespace != alias.Entry.Served.Meta.Namespace {
 		return fmt.Sprintf("host %q belongs to the older %s of another namespace; write a rule for the name instead",
 			alias.OriginalHost.Name, owner.Key())
@@ -131,8 +131,9 @@ func (r aliasRoutes) deduplicate(originalHost model.HostKey, routes []*model.Rou
 	return cached // All routes are equal, so the aliases can share the slice too.
 }
 
-// buildAlias builds the virtual host of an alias. ib is a new build of the original host, and ib.entries are that host's Ingresses. For a
-// copy, the original host is built once more under the name of the alias.
+// buildAlias builds the virtual host of an alias. The receiver ib is set up for the original host, not for the alias: ib.Name is
+// example.com, and alias.Name is www.example.com. Unless the alias only redirects, the original host is built once more under the name of
+// the alias.
 func (ib *ingressBuild) buildAlias(alias *core.AliasClaim, routeCache aliasRoutes) Built {
 	var out Built
 	if alias.Redirect {
@@ -144,8 +145,8 @@ func (ib *ingressBuild) buildAlias(alias *core.AliasClaim, routeCache aliasRoute
 		out.Host.Routes = routeCache.deduplicate(ib.key, out.Host.Routes)
 	}
 	out.Host.Name = alias.Name
-	// The alias needs its own certificate. Choose it in a second build, as if the alias were a host of its own. That build sees only those
-	// Ingresses of the original host whose namespace has requested the alias.
+	// The alias needs a certificate for its own name. Choose it in a second build, as if the alias were a host of its own. Only the Ingresses
+	// in the namespace that has requested the alias may supply that certificate.
 	namespace := alias.Entry.Served.Meta.Namespace
 	certificateBuild := ib.stage.newIngressBuild(alias.Name.In(ib.key.Class), nil)
 	certificateBuild.entries = slices.DeleteFunc(slices.Clone(ib.entries), func(e *core.Entry) bool {

@@ -18,12 +18,10 @@ import (
 // withAppRoot implements the app-root annotation, which redirects "/" to another path. candidates are the host's paths in matching
 // order. The redirect of the oldest Ingress with the annotation is put first, unless "/" belongs to an older Ingress of another
 // namespace.
-//
-// ib is the build of one virtual host, and ib.entries lists its Ingresses, oldest first. e.Served is the version of an Ingress that is
-// in use. With app-root: /shop, its AppRootRedirect is an extra path "/" whose filter redirects to /shop.
+// With app-root: /shop, the AppRootRedirect of an Ingress is an extra path "/", whose filter redirects to /shop.
 func (ib *ingressBuild) withAppRoot(candidates []candidate) []candidate {
 	var winner *core.Entry
-	for _, e := range ib.entries {
+	for _, e := range ib.entries { // the host's Ingresses, oldest first; Served is the version of each that is in use
 		if e.Served.AppRootRedirect == nil || e.ClosedReason != "" { // The Ingress has no app-root, or all its paths return 503.
 			continue
 		}
@@ -73,8 +71,10 @@ func (ib *ingressBuild) protectsOnlyRoot(c candidate) bool {
 	return checks != "" && checks != ib.commonChecks()
 }
 
-// markAsHidingChecks returns a copy of the app-root path whose redirect is marked as hiding a protected path. The proxy then refuses
-// requests for other paths that a backend could read as "/", such as "/public/..;/".
+// markAsHidingChecks returns a copy of the app-root path, for a host on which the redirect hides a protected "/".
+//
+// A client could still reach the backend's "/" through a public path, because a backend may read "/public/..;/" as "/". The flag
+// HidesChecks makes the proxy refuse such requests.
 func markAsHidingChecks(root claim.Path) *claim.Path {
 	f, _ := model.FilterOf[redirect.Filter](root.Filters.List)
 	f.HidesChecks = true
@@ -85,8 +85,8 @@ func markAsHidingChecks(root claim.Path) *claim.Path {
 
 // olderOwnerOfRoot returns an Ingress of another namespace that is older than e and may serve "/", or nil.
 func olderOwnerOfRoot(candidates []candidate, e *core.Entry) *core.Entry {
-	// Reuse the rule of hostWideSetting: a setting that e turns on applies to all Ingresses of the host, except to older Ingresses of other
-	// namespaces. So the Ingresses to which it does not apply are exactly the possible owners.
+	// A hostWideSetting that e turns on applies to every Ingress except the older ones of other namespaces. Those are the Ingresses to look
+	// for, so skip all to which it applies.
 	var appRoot hostWideSetting
 	appRoot.add(e)
 	for i := range candidates {

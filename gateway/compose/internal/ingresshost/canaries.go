@@ -21,8 +21,6 @@ import (
 // This file attaches canary Ingresses to the routes of one host. For example, the Ingress shop serves /cart, and the Ingress shop-next
 // has the same path with the annotations canary: "true" and canary-weight: "10". shop-next gets no route of its own. Instead, shop's
 // route gets a filter that sends a tenth of its requests to shop-next's Service.
-//
-// An ingressBuild holds the state while that host is built. A candidate is one path of one Ingress, and its Version is that Ingress.
 
 const (
 	// maxCanaries limits the canaries of one path, because each request is checked against all of them.
@@ -53,13 +51,14 @@ func (c *candidate) canaryKey() canaryKey {
 func (c *candidate) isPublic() bool {
 	hasAllowList := c.Entry.AllowedClients != nil && !c.Version.OnlyDenyList
 	hasAnnotationChecks := c.Version.AccessFingerprint != ""
-	// StrengthOf ranks the access control of the EdgePolicies. Selects stands for a login or an allow-list, and rate limits and deny-lists
-	// rank lower.
+	// StrengthOf ranks the access control of the path's EdgePolicies. From the rank Selects on, they admit only known clients, as a login or
+	// an allow-list does.
 	policyAdmitsOnlyKnownClients := protection.StrengthOf(c.Version.PolicyAccessFingerprint) >= claim.Selects
 	return !hasAnnotationChecks && !hasAllowList && !policyAdmitsOnlyKnownClients
 }
 
-// indexCanaries indexes the host's canaries by path, and reports the canaries that match none of mainPaths, the paths that the host serves.
+// indexCanaries indexes the host's canaries by path. mainPaths are the paths that the host serves. It reports each canary that matches none
+// of them.
 func (ib *ingressBuild) indexCanaries(mainPaths []candidate) {
 	entries := ib.Inputs.CanariesByHost[ib.key]
 	if len(entries) == 0 {
@@ -147,9 +146,11 @@ func (ib *ingressBuild) addCanaries(main *candidate, route *model.Route) {
 	}
 }
 
-// checkCanaryAccessControl returns false, and reports a problem, if the canary c must not be used. A canary's requests pass only the access
-// control of the main Ingress. So the canary is left out if it relies on an nginx snippet or on an EdgePolicy for protection that the main
-// Ingress lacks. Other annotations for access control do not count here, and only get a warning in addCanaries.
+// checkCanaryAccessControl returns false, and reports a problem, if the canary c must not be used.
+//
+// A canary's requests pass only the access control of the main Ingress. If the canary has an nginx snippet or an EdgePolicy that restricts
+// access, and the main Ingress lacks that protection, the canary's backend would be exposed. So the canary is left out. Ordinary
+// annotations, such as auth-url, only cause a warning in addCanaries.
 func (ib *ingressBuild) checkCanaryAccessControl(c, main *candidate) bool {
 	if c.Version.Canary.SnippetRestrictsAccess && main.isPublic() {
 		ib.Problems = append(ib.Problems, c.Version.Problem(c.Fields().Whole, problem.Unsupported, fmt.Sprintf(
@@ -177,16 +178,16 @@ func (ib *ingressBuild) buildCanary(c, main *candidate, route *model.Route) (can
 	if service == nil {
 		return canary.Canary{}, false
 	}
-	// An ExternalName Service can lead to a backend in another namespace. That backend may trust a header such as X-User, because its own
-	// routes set the header after a login. A client could forge the header by coming through this route instead. So make the route remove such
-	// headers. If it cannot, leave the canary out.
+	// If the canary's Service is an ExternalName, it can lead to a backend in another namespace. That backend may trust a header such as
+	// X-User, which its own routes set after a login. A client could forge the header by coming through this route instead. So make the route
+	// remove such headers, and leave the canary out if that is not possible.
 	forgeableHeaders := ib.FindForgeableHeaders(route, service.Key)
 	whyNotStripped := ib.StripForgeableHeaders(&c.ClaimedPath, route, forgeableHeaders)
 	if whyNotStripped != "" {
 		return canary.Canary{}, false
 	}
-	// Choose how the canary's endpoints are balanced. As in ingress-nginx, a sticky cookie depends on whether the user has written the
-	// port as a name or as a number, so pass that spelling along.
+	// Choose how the canary's endpoints are balanced. The sticky cookies of ingress-nginx differ between a port written as "http" and one
+	// written as 80. WithWrittenPort records that spelling, so that those cookies stay valid.
 	balancing := routing.WithWrittenPort(canaryBalancing(c, main), c.Path.Backend, port)
 	choice := ib.ChooseBalancing(balancing, service)
 	mainPathIsRegex := main.matching == asUserRegex

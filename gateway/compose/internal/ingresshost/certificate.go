@@ -16,9 +16,7 @@ import (
 // This file chooses the certificate of one virtual host. For example, if two Ingresses name different Secrets for shop.example.com,
 // the Secret of the older Ingress is used, and the newer Ingress gets a warning.
 //
-// An ingressBuild builds that host. ib.Name is the hostname, and ib.entries holds the Ingresses that use it, oldest first. Each entry has
-// the version of the Ingress that is in effect (Served), and the newest version (Parsed). A "section" is one element of an Ingress's
-// spec.tls list. The parsed sections are in IngressTLS.TLS.
+// A "section" is one element of an Ingress's spec.tls list. The parsed sections are in IngressTLS.TLS.
 
 // maxSectionsTried limits how many sections have their certificate compared with the hostname, which happens if no section lists the host.
 // Without a limit, one Ingress with thousands of hosts and sections could take seconds to build.
@@ -26,9 +24,11 @@ const maxSectionsTried = 64
 
 // tlsCandidate is the section of one Ingress that applies to the host.
 type tlsCandidate struct {
-	ingress           *versions.Version
-	section           *claim.TLS
-	appliesExplicitly bool // The section lists the host, or has no hosts at all. It is false if only a certificate or a wildcard matches.
+	ingress *versions.Version
+	section *claim.TLS
+	// appliesExplicitly is true if the section lists the hostname, or lists no hosts and so applies to all. It is false if the section only
+	// happens to fit, through the names in its certificate or through a wildcard.
+	appliesExplicitly bool
 }
 
 // configuredCertificate returns the certificate of the oldest Ingress that configures TLS for the host, and whether there is such an
@@ -38,12 +38,13 @@ func (ib *ingressBuild) configuredCertificate() (model.CertificateID, bool) {
 		ib.warnOfCatchAllSecrets()
 		return "", false // No certificate is valid for every hostname.
 	}
-	// The first Ingress with a matching section wins, because ib.entries is sorted oldest first. The loop goes on after that, for two reasons.
-	// It collects all Ingresses with TLS in ib.ingressesWithTLS, from which HTTPS redirects and HSTS are derived later. It also warns each
-	// younger Ingress that explicitly asks for another Secret for this host.
+	// ib.entries holds the host's Ingresses, oldest first, so the first one with a matching section wins. The loop still visits the rest, for
+	// two reasons:
+	//   - It collects all Ingresses with TLS in ib.ingressesWithTLS, which later decides about HTTPS redirects and HSTS.
+	//   - It warns each younger Ingress that explicitly asks for another Secret for this host.
 	var winner tlsCandidate
 	for _, e := range ib.entries {
-		c, ok := ib.findTLSSection(e.Served)
+		c, ok := ib.findTLSSection(e.Served) // Served is the version of the Ingress that is in effect.
 		if !ok {
 			continue
 		}
@@ -142,7 +143,7 @@ func (ib *ingressBuild) findTLSSection(ingress *versions.Version) (tlsCandidate,
 			return c, true
 		}
 	}
-	// A section that lists only hosts for which the Ingress has no rule is kept separately. Its certificate may still fit this host.
+	// UnmatchedTLS has the sections that name none of the hosts in the Ingress's rules. Their certificates may still be valid for this host.
 	for i := range min(len(ingress.IngressTLS.UnmatchedTLS), maxSectionsTried) {
 		c := tlsCandidate{ingress: ingress, section: &ingress.IngressTLS.UnmatchedTLS[i]}
 		if ib.hasCertificateForHost(c) {

@@ -15,19 +15,17 @@ import (
 // There are two groups of candidates. The configured certificates are the host's Secret and the default certificate. The ACME
 // certificates are those that headgate has obtained and stored itself. The most usable certificate wins: for example, a valid one beats
 // an expired one. In a tie, a host that requests ACME prefers the ACME certificates, and any other host prefers the configured ones.
-//
-// ib builds one virtual host. ib.entries lists the host's Ingresses, oldest first, and Served is the version of each that is in use.
 func (ib *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
-	// configuredCertificate appends its warnings to ib.Problems, and the Secrets that it reads to ib.SeenSecrets. Remember the lengths of both
-	// lists, to see later what it has added.
+	// configuredCertificate appends its warnings to ib.Problems, and each Secret that it reads to ib.SeenSecrets. Remember the lengths of both
+	// lists, to see afterwards which warnings are new, and whether it has read a Secret.
 	firstNewProblem := len(ib.Problems)
 	secretsBefore := len(ib.SeenSecrets)
 	configured, hasTLS := ib.configuredCertificate() // configured names the host's Secret, or is "" for the default certificate
-	if len(ib.entries) == 0 {
+	if len(ib.entries) == 0 {                        // ib.entries lists the host's Ingresses, oldest first.
 		return configured, hasTLS
 	}
-	// If the host names no Secret, and the default certificate does not fit it either, the administrator's settings may turn ACME on for the
-	// host without any annotation.
+	// The administrator can turn ACME on by default, without any annotation. That default applies only if the host has no other source of a
+	// certificate: no Secret has been read for it, and the default certificate is not valid for it.
 	hasReadSecret := len(ib.SeenSecrets) != secretsBefore
 	lacksCertificateSource := !hasReadSecret && !ib.stage.defaultCertificateCovers(ib.key)
 	acmeRequester := ib.findACMERequester(lacksCertificateSource) // the Ingress that requests an ACME certificate, or nil
@@ -52,8 +50,8 @@ func (ib *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 	}
 	hadSecretWarning := ib.dropSecretWarningsSolvedByACME(firstNewProblem, choice)
 
-	// Keep the result of configuredCertificate if there is no certificate for the host at all, or if the choice is the default certificate. A
-	// host without a Secret has no other configured candidate, and gets the default certificate anyway.
+	// Keep the result of configuredCertificate in two cases: no candidate has a certificate for the host, or the default certificate has won.
+	// If the host has no Secret, any winner that does not come from ACME is the default certificate.
 	choseDefault := configured == "" && !choice.IsFromACME()
 	if choice.Rank == certs.Absent || choseDefault {
 		return configured, hasTLS
@@ -63,13 +61,13 @@ func (ib *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 		return chosen, true
 	}
 
-	// If another certificate was chosen instead of the one in the host's Secret, tell the user why. For example, the latter has expired.
+	// The host's Secret may have lost, for example because its certificate has expired. Tell the user why.
 	if configured != "" && chosen != configured {
 		ib.Problems = append(ib.Problems, ib.stage.certs.ReplacementWarnings(certs.KeyOf(configured))...)
 	}
 	// This host has not requested ACME, so if it uses an ACME certificate, warn that nothing renews that certificate. The exception is a
 	// wildcard certificate that the administrator has ordered in headgate.yaml, which is meant for all hosts that name no Secret.
-	namesSecret := configured != "" || hadSecretWarning
+	namesSecret := configured != "" || hadSecretWarning // configured is also "" if the Secret is missing, or is for another host.
 	isAdministratorsWildcard := ib.Options.ACME.On && slices.Contains(ib.Options.ACME.Wildcards, choice.Key.Name)
 	isMeantForHost := isAdministratorsWildcard && !namesSecret
 	if choice.IsFromACME() && !isMeantForHost {

@@ -14,20 +14,15 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// This file handles client certificates (mutual TLS) for one host, which an ingressBuild builds from all Ingresses with that hostname.
-// An Entry is one of these Ingresses, and its field Served is the version in use. A candidate is one path of an Ingress.
-// A "requester" is an Ingress that asks for client certificates. ib.handshake.mutualTLSIngresses lists them, oldest first.
+// This file handles client certificates (mutual TLS) for one host. A "requester" is an Ingress that asks for client certificates.
 //
-// All paths of a host share one TLS handshake, so the host has only one CA. ib.handshake.usesHostCA is true for the requesters that name
-// this CA, and false for those that name a different or an unusable one.
-//
-// The request of one Ingress also applies to the others. For example, if the Ingress shop/admin requires certificates on shop.example.com,
-// the paths of shop/web on that host require them too.
+// The request of one Ingress also applies to the other Ingresses of the host. For example, if shop/admin requires certificates on
+// shop.example.com, the paths of shop/web on that host require them too.
 
 // readClientCA reads the CA Secret that an Ingress references for client certificates (auth-tls-secret). If the Secret cannot be used,
 // it records a problem and returns nil.
 func (ib *ingressBuild) readClientCA(ingress *versions.Version) *certs.Authority {
-	// The reference may omit the namespace. In then fills in the namespace of the Ingress.
+	// If the annotation names no namespace, the method In fills in the namespace of the Ingress.
 	key := ingress.IngressTLS.ClientCertificates.Secret.In(ingress.Meta.Namespace)
 	if key.Name == "" {
 		return nil // The annotation parser has already reported this.
@@ -70,14 +65,15 @@ func clientCAProblem(ingress *versions.Version, reason problem.Reason, message s
 // unknownCAName matches no CA in nginx.conf. A route that expects this CA therefore responds to every HTTPS request with 503.
 const unknownCAName = "none"
 
-// requireClientCertificate adds client certificate verification to r, the route of the path c. It combines the settings of the path's own
-// Ingress with those that it inherits from the oldest requester (see hostWideRequester). It returns a reason if the route must fail closed.
+// requireClientCertificate adds client certificate verification to r, the route of the Ingress path c. It combines the settings of the
+// path's own Ingress with those that the path inherits from the oldest requester. It returns a reason if the route must fail closed.
 func (ib *ingressBuild) requireClientCertificate(c *candidate, r *model.Route) string {
-	if len(ib.handshake.mutualTLSIngresses) == 0 {
+	if len(ib.handshake.mutualTLSIngresses) == 0 { // The host has no requester.
 		return ""
 	}
 	ownSettings := c.Version.IngressTLS.ClientCertificates
-	// The path's own Ingress asks for a CA that the handshake does not use, so its clients cannot be verified.
+	// All paths of a host share one TLS handshake, and so one CA. usesHostCA is false for a requester that names a different or an unusable
+	// CA. The clients of such a requester cannot be verified.
 	if ownSettings != nil && !ib.handshake.usesHostCA[c.Entry] {
 		return "its authorities for client certificates cannot be used"
 	}
@@ -94,8 +90,8 @@ func (ib *ingressBuild) requireClientCertificate(c *candidate, r *model.Route) s
 	if inheritsSettings {
 		verification.Tighten(hostWideIngress.Served.IngressTLS.ClientCertificates)
 	}
-	// The path inherits a requirement that cannot be enforced, so it must fail closed. But plain HTTP requests need no certificate. If the
-	// path accepts those, as the path of an ACME challenge does, keep the route, and make only its HTTPS requests fail.
+	// The path inherits a requirement that cannot be enforced, so it must fail closed. The exception is a path that also accepts plain HTTP,
+	// as that of an ACME challenge does. Plain HTTP needs no certificate, so the route stays, and only its HTTPS requests fail.
 	if inheritsSettings && !ib.handshake.usesHostCA[hostWideIngress] {
 		why := ib.reportUnusableHostCA(c, hostWideIngress.Served)
 		if !verification.Cleartext {
@@ -112,13 +108,14 @@ func (ib *ingressBuild) requireClientCertificate(c *candidate, r *model.Route) s
 
 // hostWideRequester returns the oldest Ingress whose request for client certificates applies to the paths of the Ingress e, or nil.
 func (ib *ingressBuild) hostWideRequester(e *core.Entry) *core.Entry {
-	for _, requester := range ib.handshake.mutualTLSIngresses {
+	for _, requester := range ib.handshake.mutualTLSIngresses { // oldest first; Served is the version of each that is in use
 		// Skip a younger requester from another namespace, which must not be able to lock the clients out of an existing Ingress.
 		isYounger := core.CompareAge(requester, e) > 0
 		if isYounger && requester.Served.Meta.Namespace != e.Served.Meta.Namespace {
 			continue
 		}
-		// If the requester's CA is unusable, a mandatory certificate must still fail closed, but an optional one can be ignored.
+		// A requester whose CA is unusable counts only if it makes certificates mandatory, because the paths must then fail closed. If it makes
+		// them optional, it is ignored.
 		if ib.handshake.usesHostCA[requester] || requester.Served.IngressTLS.ClientCertificates.Required() {
 			return requester
 		}

@@ -14,14 +14,14 @@ import (
 // droppedPaths builds the "blocking" routes, which return 503 for the paths that are dropped because they exceed a host's size quota.
 // Without such routes, the requests for a dropped path would fall through to a less specific path, which may lack its access control.
 //
-// The blocking routes need space too, so many dropped paths share one short "blocking prefix". To get it, a dropped path is cut off
-// extraBytes bytes after its parent and the slash. The parent is the longest Prefix path above it that is still served. For example, /api
-// is served, and extraBytes is 3. The dropped paths /api/orders and /api/ordinals are then both cut to /api/ord, and one route blocks both.
+// The blocking routes need space too, so many dropped paths share one short "blocking prefix". For example, /api is still served, and
+// /api/orders and /api/ordinals are dropped. The longest served Prefix above a dropped path, here /api, is called its parent. With a
+// bytesAfterParent of 3, both paths are cut off three bytes after "/api/". So one route for /api/ord blocks both.
+//
 // A served path that is more specific than /api/ord still gets its requests.
 type droppedPaths struct {
-	// hostQuota provides three parallel lists in matching order: routes has the host's routes, candidates has the Ingress paths that they come
-	// from, and routeSizes has their sizes. Throughout this file, i is an index into these lists. hostQuota also says whether the host has
-	// regexes (hasRegexes), and which of them were dropped for being too slow (droppedSlowRegexes).
+	// hostQuota has three parallel lists in matching order: the host's routes, the Ingress paths that they come from (candidates), and their
+	// sizes (routeSizes). Throughout this file, i is an index into these lists.
 	*hostQuota
 	dropped    []bool // by route index
 	extraBytes int
@@ -33,7 +33,8 @@ type droppedPaths struct {
 	// blockedByOwnPath has the indexes of the dropped routes whose path is so short that a blocking prefix would save nothing. Such a route
 	// keeps its path, and returns 503.
 	blockedByOwnPath map[int]struct{}
-	// routeIndexByMatch has the match of each blocking prefix. The value is the index of the oldest route that the prefix blocks.
+	// routeIndexByMatch has one entry for each blocking prefix. The key is the match of the blocking route, and the value is the index of the
+	// oldest dropped route that it replaces.
 	routeIndexByMatch map[model.PathMatch]int
 	// regexPrefixesByNamespace has the blocking prefixes that stand for dropped regexes.
 	regexPrefixesByNamespace map[string]*blockingPrefixSet
@@ -42,8 +43,8 @@ type droppedPaths struct {
 // blockingPrefixSet holds the blocking prefixes for the dropped regexes of one namespace.
 type blockingPrefixSet struct {
 	prefixes map[string]struct{}
-	// minLengthByStart answers the question "does a blocking prefix start with this text, and how long is the shortest one?". With /adm as the
-	// only blocking prefix, its keys are "/", "/a" and "/ad", and each has the value 4.
+	// minLengthByStart maps each beginning of a blocking prefix to the length of the shortest blocking prefix that begins that way. With /adm
+	// as the only blocking prefix, the keys are "/", "/a" and "/ad", and each has the value 4.
 	minLengthByStart map[string]int
 }
 
@@ -81,25 +82,25 @@ func (d *droppedPaths) indexServedPrefixes() {
 	d.servedPrefixLengths = slices.Compact(d.servedPrefixLengths)
 }
 
-// prefixLengths returns the length of the blocking prefix for a path, and the length of the longest served prefix above the path. For
-// /api/orders, with /api served and an extraBytes of 3, these are the lengths of "/api/ord" and "/api".
-func (d *droppedPaths) prefixLengths(path string) (blockingLength, servedLength int) {
+// prefixLengths returns the length of the blocking prefix for a path, and the length of the path's parent. For /api/orders, with /api
+// served and a bytesAfterParent of 3, these are the lengths of "/api/ord" and "/api".
+func (d *droppedPaths) prefixLengths(path string) (blockingLength, parentLength int) {
 	for _, n := range d.servedPrefixLengths {
 		endsInsideSegment := n < len(path) && path[n] != '/' // for example, /api in /apiary
 		if n > len(path) || endsInsideSegment {
 			continue
 		}
 		if _, served := d.servedPrefixes[path[:n]]; served {
-			servedLength = n
+			parentLength = n
 			break
 		}
 	}
-	return min(len(path), servedLength+len("/")+d.extraBytes), servedLength
+	return min(len(path), parentLength+len("/")+d.extraBytes), parentLength
 }
 
 // blockPlainPath blocks the dropped Exact or Prefix route with index i.
 func (d *droppedPaths) blockPlainPath(i int, path string) {
-	blockingLength, servedLength := d.prefixLengths(model.Lower(path))
+	blockingLength, parentLength := d.prefixLengths(model.Lower(path))
 	if blockingLength == len(path) {
 		d.blockedByOwnPath[i] = struct{}{}
 		return
@@ -109,7 +110,7 @@ func (d *droppedPaths) blockPlainPath(i int, path string) {
 	//   - Cutting back would leave the served parent itself. For example, /api/ord would become /api.
 	//   - The host has regexes, which could take precedence over a Prefix match.
 	lastSlash := strings.LastIndexByte(path[:blockingLength], '/')
-	if lastSlash > servedLength && !d.hasRegexes {
+	if lastSlash > parentLength && !d.hasRegexes {
 		d.addBlockingMatch(i, model.PathMatch{Type: model.PathPrefix, Value: path[:lastSlash]})
 		return
 	}
@@ -133,7 +134,7 @@ func (d *droppedPaths) blockRegexIfNeeded(i int, match model.PathMatch) {
 	}
 	d.dropped[i] = true
 	// A blocking prefix would save nothing for a short regex, so that regex stays in place and returns 503 itself. The exception is a regex
-	// that was dropped for being slow, which must not run at all.
+	// that was dropped because it is too slow to run, since keeping it would still run it.
 	if _, slow := d.droppedSlowRegexes[i]; !slow && len(match.Value) <= d.extraBytes {
 		d.blockedByOwnPath[i] = struct{}{}
 		return
@@ -152,7 +153,7 @@ func (d *droppedPaths) regexLength(i int) int { return len(d.candidates[i].sortK
 
 // addBlockingRegex blocks all paths that start with the text, which must be in lower case.
 func (d *droppedPaths) addBlockingRegex(i int, text string) {
-	// Under is the literal prefix of the regex. It makes the regex outrank shorter Prefix routes.
+	// Under makes the regex win over shorter Prefix routes, for the requests that start with the text.
 	d.addBlockingMatch(i, model.PathMatch{Type: model.PathRegex, Value: regexp.QuoteMeta(text), Under: text})
 }
 

@@ -30,9 +30,6 @@ type serverRequest struct {
 }
 
 // chooseHandshake chooses the host's client CA and ciphers, and requests a server block for them.
-//
-// ib is the build of one virtual host. ib.entries lists its Ingresses, oldest first. ib.NginxErrorsByName has nginx's error message for
-// each server block that failed in an earlier reload, by the block's ID.
 func (ib *ingressBuild) chooseHandshake() {
 	clientCA, caIngress := ib.chooseClientCA()
 	ciphers, cipherIngress := ib.chooseCiphers()
@@ -40,7 +37,8 @@ func (ib *ingressBuild) chooseHandshake() {
 		return
 	}
 	server := ib.newServer(clientCA, caIngress, ciphers)
-	// If nginx has rejected these settings, try again without the ciphers.
+	// NginxErrorsByName has nginx's error message for each server block that failed in an earlier reload. If this block is among them, try
+	// again without the ciphers.
 	if why, rejected := ib.NginxErrorsByName[server.ID]; rejected && cipherIngress != nil {
 		ib.warnOfIgnoredCiphers(cipherIngress, problem.ConfigRejected,
 			"nginx does not accept the TLS settings: "+why+"; check the list with 'openssl ciphers'")
@@ -57,9 +55,9 @@ func (ib *ingressBuild) chooseHandshake() {
 	}
 	requester := cmp.Or(caIngress, cipherIngress)
 	ib.handshake.request = &serverRequest{server: server, caSecretID: ib.handshake.caSecretID, requester: requester}
-	// The quota on server blocks can only be applied after all hosts are built, so a host's first build assumes that it gets its block. If the
-	// quota then denies the block, the host is built a second time. That build gets here, makes the paths that need the CA fail closed, and
-	// reports the ignored ciphers. The request above stays in place, so that the host gets its block as soon as there is room.
+	// The quota on server blocks is applied only after all hosts are built. So the first build of a host assumes that it gets its block. If
+	// the quota denies the block, the host is built again, and only that second build enters the branch below. The request above stays in
+	// place, so that the host gets its block as soon as there is room.
 	hostKey := ib.ServedName().In(ib.key.Class) // the hostname together with its ingress class
 	if ib.stage.servers.denied[hostKey] {
 		message := fmt.Sprintf("namespace %s asks for too many different client authorities and cipher lists (at most %d on "+
@@ -85,8 +83,8 @@ func (ib *ingressBuild) newServer(clientCA *certs.Authority, caIngress *versions
 		hashInputs = append(hashInputs, clientCA.Hash, strconv.Itoa(s.Depth))
 	}
 	if name := ib.ServedName(); name.Wildcard() {
-		// nginx tries wildcard names one by one, so their number must be limited. With the name in the hash, each wildcard host gets its own
-		// block, and so the quota on server blocks limits the wildcard hosts too.
+		// nginx tries wildcard names one by one, so their number must be limited. Adding the name to the hash gives each wildcard host its own
+		// block. Each then counts against the quota on server blocks.
 		hashInputs = append(hashInputs, string(name))
 	}
 	if ib.key.Class != "" {
@@ -113,7 +111,7 @@ func (ib *ingressBuild) whyCannotChangeTLS(ingress *versions.Version) string {
 // client certificates are served only if they use the same CA. The function records all this in ib.handshake.
 func (ib *ingressBuild) chooseClientCA() (clientCA *certs.Authority, caIngress *versions.Version) {
 	var requestedCAs []*certs.Authority // parallel to mutualTLSIngresses; nil if the Secret is unusable
-	for _, e := range ib.entries {
+	for _, e := range ib.entries {      // the host's Ingresses, oldest first
 		if e.Served.IngressTLS.ClientCertificates == nil {
 			continue
 		}

@@ -30,7 +30,7 @@ type ingressBuild struct {
 	aliasWithdrawn     bool                      // an invalid edit has removed the alias, but the last good version is still served
 	losses             []loss                    // paths that have lost a conflict
 	hasRegexes         bool                      // some paths are regexes
-	hasUnaffectedPaths bool                      // some paths keep their normal matching despite those regexes
+	hasUnaffectedPaths bool                      // some paths are still matched as Exact or Prefix, although the host has regexes
 	ingressesWithTLS   hostWideSetting           // the Ingresses that configure TLS
 	acmeOrder          *claim.Order              // nil if no certificate is ordered
 	handshake          handshake                 // the host's client CA and ciphers, if they differ from the default
@@ -56,7 +56,8 @@ func (st *Stage) Build(backends routing.BackendCache) {
 		alias := st.chooseAlias(key, ib.entries) // not nil if this hostname is an alias of another host
 		switch {
 		case alias != nil:
-			// This hostname has no Ingress rules of its own, so a canary for it has no main path. indexCanaries(nil) reports such canaries.
+			// A canary Ingress takes a share of the traffic of another Ingress's path. An alias has no paths of its own, so pass none to
+			// indexCanaries. It then reports every canary for this hostname as unmatched.
 			ib.indexCanaries(nil)
 			original := st.newIngressBuild(alias.OriginalHost, backends)
 			st.replaceHost(key, new(original.buildAlias(alias, aliasRouteCache)))
@@ -148,7 +149,7 @@ func reuseUnchangedParts(previous, next *Built) {
 // build assigns each path to its oldest Ingress, puts the paths into matching order, chooses the TLS settings, and makes the routes.
 func (ib *ingressBuild) build() Built {
 	candidates := ib.assignPaths() // A candidate is one path of one Ingress.
-	// Collect the protected paths whose regex is invalid. They are not served, and are passed on at the end of this function.
+	// Collect the protected paths whose regex is invalid. They are needed at the end of this function, and orderPaths may drop them.
 	protectedInvalidRegexes := ib.routesOfProtectedInvalidRegexes(candidates)
 	candidates = ib.orderPaths(candidates)
 	candidates = ib.withAppRoot(candidates) // adds the redirect of an app-root annotation
@@ -157,11 +158,11 @@ func (ib *ingressBuild) build() Built {
 	beforeCertificate := len(ib.Problems)
 	host.Certificate, host.TLS = ib.chooseCertificate() // also fills ib.ingressesWithTLS
 	afterCertificate := len(ib.Problems)
-	// HSTS affects all paths of a host. So one namespace must not turn it on for an older Ingress of another namespace that has no TLS.
-	// appliesTo is false for such an Ingress.
+	// HSTS affects all paths of a host, so it is on only if every path may have it. One namespace must not force it on an older Ingress of
+	// another namespace that has no TLS. appliesTo is false for such an Ingress.
 	lacksTLS := func(c candidate) bool { return !ib.ingressesWithTLS.appliesTo(c.Entry) }
 	host.HSTS = host.TLS && !slices.ContainsFunc(candidates, lacksTLS)
-	ib.chooseHandshake() // sets ib.handshake
+	ib.chooseHandshake() // stores the host's client CA and ciphers in ib.handshake
 	ib.indexCanaries(candidates)
 	host.Routes = make([]*model.Route, 0, len(candidates))
 	for i := range candidates {
@@ -239,8 +240,8 @@ func (ib *ingressBuild) redirectAndRewrite(c *candidate) []model.Inline {
 	var filters []model.Inline
 	settings := c.Path.Filters
 	target := &settings.Rewrite
-	// A path with a rewrite target is always a regex (asUserRegex), unless that regex cannot be run. Such a path returns 503, as do all paths
-	// of an Ingress with a ClosedReason, so it needs no rewrite.
+	// A rewrite-target makes the path a regex, so a working rewrite always has the matching asUserRegex. No rewrite is needed if the path only
+	// returns 503: either because its regex cannot be run, or because its whole Ingress is closed.
 	rewrites := c.matching == asUserRegex && c.Entry.ClosedReason == "" && target.Text != ""
 	if rewrites && target.Origin != "" {
 		// The target is a full URL, and Origin is its scheme, host and port. As in ingress-nginx, the client is redirected there at once, without

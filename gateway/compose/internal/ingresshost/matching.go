@@ -16,15 +16,8 @@ import (
 // This file decides how, and in which order, the Ingress paths of one hostname are matched. It imitates ingress-nginx, but never lets
 // that expose a protected path, and never lets a new Ingress change the older paths of another namespace.
 //
-// A candidate is one path (Path) of one Ingress (Entry), and Version is the served version of that Ingress. orderPaths sets four more
-// fields of each candidate:
-//   - matching says how the path is compared with a request.
-//   - pattern is the regex that the proxy runs for the path.
-//   - sortKey is the text whose length decides which regex is tried first.
-//   - duplicate marks the second copy of a path that must match in two ways, such as literally and as a regex.
-//
-// A path is "protected" if its Ingress has a check such as a login (see isProtected). Where two paths conflict, the older Ingress wins, and
-// recordLoss reports the conflict on the other Ingress.
+// A candidate is one path (Path) of one Ingress (Entry). A path is "protected" if its Ingress has a check such as a login. Where two paths
+// conflict, the older Ingress wins, and recordLoss reports the conflict on the other Ingress.
 
 // matching says how an Ingress path is compared with the path of a request.
 type matching string
@@ -53,14 +46,15 @@ const endOfSegment = `(?:/|\z)`
 // For example, the namespace shop has the Prefix /cart. Later, the namespace blog adds the regex /posts/[0-9]+ and the Prefix /about.
 // /about now also matches /ABOUT-us, whereas /cart is unaffected.
 func (ib *ingressBuild) orderPaths(candidates []candidate) []candidate {
-	// Collect the Ingresses that have regexes. They affect their own namespaces and all younger Ingresses.
-	var regexes hostWideSetting
+	// Collect the Ingresses that have regexes. appliesTo then tells which Ingresses are affected: those that share a namespace with one of
+	// them, and those that are younger than one of them.
+	var ingressesWithRegexes hostWideSetting
 	for i := range candidates {
 		if candidates[i].Path.Regex {
-			regexes.add(candidates[i].Entry)
+			ingressesWithRegexes.add(candidates[i].Entry)
 		}
 	}
-	if !regexes.isEnabled() {
+	if !ingressesWithRegexes.isEnabled() {
 		slices.SortFunc(candidates, comparePaths)
 		return candidates
 	}
@@ -68,7 +62,7 @@ func (ib *ingressBuild) orderPaths(candidates []candidate) []candidate {
 	// Regex mode is off if none of the regexes counts, for example because all are invalid. The affected paths are then still converted to
 	// regexes, but to regexes that imitate normal matching.
 	regexMode := slices.ContainsFunc(candidates, ib.enablesRegexMode)
-	unaffected, regexPaths := ib.splitByMatching(candidates, &regexes, regexMode)
+	unaffected, regexPaths := ib.splitByMatching(candidates, &ingressesWithRegexes, regexMode)
 	unaffected = withDuplicatesOfExactPaths(unaffected, regexPaths)
 	// Resolve the overlaps that the conversion to regexes has created.
 	regexPaths = ib.dropCoveredRegexes(unaffected, regexPaths)
@@ -89,18 +83,18 @@ func (ib *ingressBuild) orderPaths(candidates []candidate) []candidate {
 // splitByMatching separates the unaffected paths from the others, which it converts to regexes. A protected unaffected path is returned in
 // both lists.
 func (ib *ingressBuild) splitByMatching(
-	candidates []candidate, regexes *hostWideSetting, regexMode bool,
+	candidates []candidate, ingressesWithRegexes *hostWideSetting, regexMode bool,
 ) (unaffected, regexPaths []candidate) {
 	for _, c := range candidates {
-		// A default backend counts as the Prefix "/". It is always converted to a regex, which is tried after all longer regexes. As an
-		// unaffected Prefix, it could take precedence over them.
-		isUnaffected := !c.Path.IsFallback() && !regexes.appliesTo(c.Entry)
+		// A default backend should get only the requests that no other path matches. But it counts as the Prefix "/", and an unaffected Prefix
+		// can take precedence over a regex. So always convert it to the regex "/", which is tried after all longer regexes.
+		isUnaffected := !c.Path.IsFallback() && !ingressesWithRegexes.appliesTo(c.Entry)
 		if isUnaffected {
 			unaffected = append(unaffected, c)
 			if !c.needsRegexDuplicate() {
 				continue
 			}
-			c.duplicate = true // c is a copy, so the path that was just appended stays as it is.
+			c.duplicate = true // Marks this second copy of the path. The copy that was just appended stays unmarked.
 		}
 		if asRegex, ok := ib.implicitRegex(c, regexMode); ok {
 			regexPaths = append(regexPaths, asRegex)
@@ -119,8 +113,10 @@ func (c *candidate) needsRegexDuplicate() bool {
 }
 
 // withDuplicatesOfExactPaths keeps Exact paths ahead of unaffected Prefix paths. For example, the Exact path /cart has been converted to a
-// regex, and another namespace has the unaffected Prefix /cart, which could win over that regex. So the Exact path is also appended to the
-// unaffected paths, where it comes first. Its regex is marked as the duplicate.
+// regex. Another namespace has the unaffected Prefix /cart, which could win over that regex.
+//
+// So the Exact path is also appended to the unaffected paths, where it will be sorted before the Prefix. The path then exists twice, and
+// the copy in regexPaths is marked as the duplicate.
 func withDuplicatesOfExactPaths(unaffected, regexPaths []candidate) []candidate {
 	hasUnaffectedPrefix := slices.ContainsFunc(unaffected, func(c candidate) bool { return !c.Path.Exact })
 	if !hasUnaffectedPrefix {
@@ -146,20 +142,23 @@ func (ib *ingressBuild) enablesRegexMode(c candidate) bool {
 	if !c.Path.Regex {
 		return false
 	}
-	// An Ingress that fails closed is normally broken, and must not change how the paths of other Ingresses match. A protected Ingress is the
-	// exception, because it may fail closed only because headgate cannot enforce its access control. ingress-nginx would have served it in
-	// regex mode, and the other paths may rely on that mode.
+	// A broken Ingress, whose paths all return 503, must not change how the paths of other Ingresses match.
+	//
+	// A protected Ingress is the exception. It may be correct, and only use a login that headgate cannot enforce. ingress-nginx would have
+	// served it in regex mode, and the other paths may rely on that mode.
 	if c.failsClosed() && !c.isProtected() {
 		return false
 	}
 	return ib.WhyUnmatchable(c.Path) == "" && !ib.hasOnlyOutdatedRegexes(c) // WhyUnmatchable is "" if the regex can be run.
 }
 
-// hasOnlyOutdatedRegexes reports whether the user has removed all regexes of the candidate's Ingress from this host, in an edit that
-// was invalid. The last good version, with its regexes, is then still served. But the user now expects normal matching, in which
-// /admin/publish goes to a protected Prefix /admin. In regex mode, a public Prefix /admin/pub would take that request.
+// hasOnlyOutdatedRegexes reports whether an invalid edit has removed all regexes of the candidate's Ingress from this host. The last good
+// version, with its regexes, is then still served, but the user expects normal matching.
+//
+// The difference can expose a path. Suppose that the host has the protected Prefix /admin and the public Prefix /admin/pub. With normal
+// matching, /admin/publish goes to the protected path. In regex mode, it would go to the public path.
 func (ib *ingressBuild) hasOnlyOutdatedRegexes(c candidate) bool {
-	if !c.Path.Withdrawn { // The newest version still has this path.
+	if !c.Path.Withdrawn { // Withdrawn marks a path that is still served, although the newest version lacks it.
 		return false
 	}
 	newest := c.Entry.Newest.Host(ib.key)
@@ -167,18 +166,18 @@ func (ib *ingressBuild) hasOnlyOutdatedRegexes(c candidate) bool {
 }
 
 // isProtected reports whether the path's Ingress has a check such as a login, even if headgate cannot enforce that check. An IP allow-list
-// from an annotation does not count. It is in Entry.AllowedClients.
+// from an annotation does not count. c.Version is the served version of the Ingress.
 func (c *candidate) isProtected() bool {
 	hasUnenforceableAccessControl := c.Version.FailClosedReason != ""
 	return hasUnenforceableAccessControl || c.Version.HasRequestChecks()
 }
 
-// convertToRegex sets the pattern for a path in a host that has regexes. regexMode is false if none of those regexes is in effect,
-// for example because they are all invalid.
+// convertToRegex sets the pattern that the proxy runs for a path, in a host that has regexes. regexMode is false if none of those regexes
+// is in effect, for example because they are all invalid.
 func (ib *ingressBuild) convertToRegex(c *candidate, regexMode bool) {
-	c.sortKey = c.Path.Value
+	c.sortKey = c.Path.Value // The patterns with longer sort keys are tried first.
 	switch {
-	case c.Path.Regex && ib.WhyUnmatchable(c.Path) != "":
+	case c.Path.Regex && ib.WhyUnmatchable(c.Path) != "": // The regex cannot be run.
 		literalPrefix := urlmatch.LiteralPrefix(c.Path.Value)
 		c.matching = asStandIn
 		c.sortKey = literalPrefix
@@ -273,7 +272,7 @@ func (ib *ingressBuild) dropCoveredRegexes(unaffected, regexPaths []candidate) [
 // anchorExactPaths makes an Exact path match only itself if the host also has the same path as a Prefix. In regex mode both would
 // otherwise become the same pattern, and one could expose the requests that the other protects.
 func anchorExactPaths(candidates []candidate) {
-	// For each path, find the oldest candidate that is not Exact. Prefer a valid candidate to the stand-in for an invalid regex.
+	// Index the candidates that are not Exact by their path. The oldest one wins, but a valid one beats the stand-in for an invalid regex.
 	prefixes := map[string]*candidate{}
 	for i := range candidates {
 		c := &candidates[i]
@@ -295,25 +294,27 @@ func anchorExactPaths(candidates []candidate) {
 }
 
 // anchorExactPath makes an Exact path match only itself, by appending an end anchor to its pattern. prefix is the Prefix with the same
-// path. For the path /a, a request for /a/b then goes to the Prefix. The pattern is left alone if it has an anchor already, if it belongs
-// to a stand-in, or if the user wrote it with regex syntax.
+// path. If both are /a, a request for /a/b then goes to the Prefix.
 func anchorExactPath(exact, prefix *candidate) {
 	hasRegexSyntax := exact.matching == asUserRegex && !exact.Path.HasOnlyPlainCharacters()
+	// Leave the pattern alone if it has an anchor already, if it belongs to a stand-in, or if the user wrote it with regex syntax.
 	if exact.matchesItselfOnly() || exact.matching == asStandIn || hasRegexSyntax {
 		return
 	}
 	onlyExactIsProtected := exact.isProtected() && !prefix.isProtected()
 	exactIsStricter := exact.failsClosed() || onlyExactIsProtected
+	// In the usual case, the Exact path is no stricter than the Prefix. It then keeps only /a itself. Both /a/b and /A go to the Prefix, which
+	// may protect them.
 	if !exactIsStricter {
 		exact.pattern += `\z`
 		if !strings.HasPrefix(exact.pattern, urlmatch.MatchCase) {
-			exact.pattern = urlmatch.MatchCase + exact.pattern // Leave /A to the Prefix too, which may protect it.
+			exact.pattern = urlmatch.MatchCase + exact.pattern
 		}
 		return
 	}
-	// From here on, the Exact path has stricter access control than the Prefix. If its own Ingress enables regexes, the user has written /a as
-	// a regex, and may rely on it to protect /a/b too. An anchor would hand /a/b over to the Prefix. So add none if that Prefix was created
-	// later, or is only the stand-in for an invalid regex.
+	// The Exact path has stricter access control than the Prefix, so an anchor would weaken the protection of /a/b. That matters if the
+	// Ingress of the Exact path enables regexes: its author has written /a as a regex, and may rely on it to protect /a/b too. Such a path
+	// gets no anchor if the Prefix was created later, or is only the stand-in for an invalid regex.
 	if exact.matching == asUserRegex {
 		prefixIsYounger := core.CompareAge(exact.Entry, prefix.Entry) < 0
 		if prefixIsYounger || prefix.matching == asStandIn {
@@ -424,8 +425,8 @@ func comparePaths(a, b candidate) int {
 // pathMatch converts a candidate into the match of its route.
 func (ib *ingressBuild) pathMatch(c *candidate) model.PathMatch {
 	switch {
-	// The host has both regexes and unaffected paths. Under tells the proxy which of the two wins: for the requests that start with this text,
-	// the regex outranks every shorter Prefix path.
+	// A request can match both this regex and an unaffected Prefix path. Under decides between them: for the requests that start with Under,
+	// the regex wins over every shorter Prefix. For example, /shop/[0-9]+ has the Under "/shop/", so it wins over the Prefix "/".
 	case c.matching != asKubernetesPath && ib.hasUnaffectedPaths:
 		return model.PathMatch{Type: model.PathRegex, Value: c.pattern, Under: c.precedencePrefix()}
 	case c.matching != asKubernetesPath:
@@ -444,5 +445,5 @@ func (c *candidate) precedencePrefix() string {
 	case c.matching == asStandIn || c.Path.Exact:
 		return model.Lower(c.sortKey)
 	}
-	return model.Lower(strings.TrimRight(c.sortKey, "/")) + "/"
+	return model.Lower(strings.TrimRight(c.sortKey, "/")) + "/" // The Prefix /about gives "/about/", which the proxy also applies to /about.
 }

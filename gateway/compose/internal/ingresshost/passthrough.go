@@ -24,15 +24,12 @@ type Passthrough struct {
 }
 
 // choosePassthrough returns the host's passthrough backend, or nil if the gateway terminates TLS.
-//
-// ib builds one host from its Ingresses, ib.entries, which are sorted oldest first. An entry is one Ingress. Its field Served is the
-// version that is in effect, and Parsed is the newest version. A candidate is one path of the host, with its Ingress (Entry) and the served
-// version of that Ingress (Version). routes[i] is the route of candidates[i].
+// candidates are the host's Ingress paths, and routes[i] is the route of candidates[i].
 func (ib *ingressBuild) choosePassthrough(candidates []candidate, routes []*model.Route) *Passthrough {
 	// The oldest suitable Ingress is chosen. The loop goes on after that, so that each later Ingress is told why its annotation is ignored.
 	var chosen *Passthrough
-	for _, e := range ib.entries {
-		if !e.Served.IngressTLS.Passthrough {
+	for _, e := range ib.entries { // the host's Ingresses, oldest first
+		if !e.Served.IngressTLS.Passthrough { // Served is the version of the Ingress that is in effect.
 			continue
 		}
 		if why := ib.whyCannotPassThrough(e); why != "" {
@@ -45,8 +42,8 @@ func (ib *ingressBuild) choosePassthrough(candidates []candidate, routes []*mode
 				"the gateway has no https listener; ask the administrator to set listeners.https")
 			continue
 		}
-		// All TLS connections go to the backend of a single path "/". If that is the path of an older Ingress, e gets the same warning as an
-		// Ingress that has no such path.
+		// All TLS connections go to one backend, that of the path "/". So the annotation has no effect if e lacks that path, or if an older
+		// Ingress already gets the connections.
 		root := rootPathWithBackend(e, candidates, routes)
 		olderIngressWasChosen := chosen != nil
 		if root == nil || olderIngressWasChosen {
@@ -105,8 +102,10 @@ func (ib *ingressBuild) warnOfUnusedPassthrough(e *core.Entry) {
 
 // whyCannotPassThrough explains why an Ingress may not take all TLS connections of the host, or returns "" if it may.
 func (ib *ingressBuild) whyCannotPassThrough(e *core.Entry) string {
-	// An Ingress must not take a hostname away from an older Ingress of another namespace. The rules without a hostname (model.AnyHost) skip
-	// this check only to get a better message: whyCannotChangeTLS always rejects them.
+	// An Ingress must not take a hostname away from an older Ingress of another namespace.
+	//
+	// The message below would not fit rules without a hostname (model.AnyHost). They never get a passthrough, and whyCannotChangeTLS returns
+	// the right message for them.
 	for _, older := range ib.entries[:slices.Index(ib.entries, e)] {
 		if ib.Name != model.AnyHost && older.Served.Meta.Namespace != e.Served.Meta.Namespace {
 			return fmt.Sprintf("the older %s serves host %q, and would get no more TLS connections; write another host, or remove one of the two",
@@ -129,8 +128,8 @@ func (ib *ingressBuild) bypassedAccessControl(e *core.Entry, candidates []candid
 		}
 		pathOwner := c.Entry                             // the Ingress that has this path, which may be e itself
 		inspectsRequests := c.Version.HasRequestChecks() // for example, with a login
-		// An Ingress whose access control cannot be enforced returns 503, and the passthrough of e must not get around that. If e itself fails
-		// closed, no check is needed here, because a later stage then refuses the connections of its passthrough.
+		// If another Ingress returns 503 because headgate cannot enforce its access control, the passthrough must not get around that. Parsed is
+		// the newest version of that Ingress. e itself needs no such test: if it fails closed, a later stage refuses its TLS connections.
 		otherIngressFailsClosed := pathOwner != e && pathOwner.Parsed.FailClosedReason != ""
 		if inspectsRequests || otherIngressFailsClosed {
 			return fmt.Sprintf("%s controls access to host %q by what requests contain, and the gateway cannot see requests that "+
@@ -141,8 +140,8 @@ func (ib *ingressBuild) bypassedAccessControl(e *core.Entry, candidates []candid
 		if pathOwner.AllowedClients == nil { // The path's Ingress has no IP allow-list.
 			continue
 		}
-		// The connections are checked only against the IP allow-list of e, so that list must be a subset of the list of this path.
-		// It is a subset if intersecting leaves it unchanged. Lists with the same addresses have the same ID.
+		// The connections are checked only against the IP allow-list of e. So that list must not admit any client that this path rejects: it must
+		// be a subset of the path's list. It is a subset if the intersection of the two lists has the same ID, and so the same addresses.
 		isSubset := e.AllowedClients != nil && e.AllowedClients.Intersect(pathOwner.AllowedClients).ID == e.AllowedClients.ID
 		if !isSubset {
 			return fmt.Sprintf("%s has narrower source ranges for host %q, and the gateway cannot see the paths of requests that "+

@@ -15,9 +15,6 @@ import (
 // An ingressBuild merges all Ingresses of one hostname into a virtual host. This file decides which Ingress gets a path that several of
 // them define. For example, if two Ingresses have shop.test/admin, the older one wins. The loser is remembered, because it may require a
 // login that the winner lacks.
-//
-// If a user makes an invalid edit, the last good version of the Ingress may stay in use. A path that the edit has removed is then still
-// served, and is marked as Withdrawn.
 
 // candidate is an Ingress path that competes with the other paths of its host. If two are equal, the older Ingress wins.
 type candidate struct {
@@ -25,10 +22,10 @@ type candidate struct {
 	routing.ClaimedPath
 	// isAppRoot is set for the redirect that the app-root annotation generates.
 	isAppRoot bool
-	// orderPaths sets the fields below. pattern, sortKey and duplicate are used only if the host has regexes.
+	// The fields below are set when the paths are put into matching order. The last three are used only if the host has regexes.
 	matching  matching // how the path is compared with the path of a request
 	pattern   string   // the regular expression that is run
-	sortKey   string   // determines the matching order
+	sortKey   string   // normally the path as written; patterns with longer keys are tried first
 	duplicate bool     // this is a second copy of a path that must be matched in two ways
 }
 
@@ -99,9 +96,11 @@ func (ib *ingressBuild) assignDefaultBackend(candidates []candidate, winners map
 			ib.recordLoss(c, winner)
 			continue
 		}
-		// Losing to an explicit "/" is normal, and is not reported. The exception is a "/" that the user has tried to remove. The user then
-		// expects the default backend, perhaps with a login, to get the requests. Remember that loss, so that a later stage can keep the requests
-		// from bypassing the login.
+		// Losing to an explicit "/" is normal, and is not reported.
+		//
+		// But that "/" may be Withdrawn: an invalid edit has removed it, and only the last good version still has it. The user then expects the
+		// default backend, perhaps with a login, to get the requests. Remember that loss, so that a later stage can keep the requests from
+		// bypassing the login.
 		if winner.Path.Withdrawn {
 			ib.losses = append(ib.losses, loss{candidate: c, winner: winner.Path})
 		}
@@ -126,14 +125,14 @@ func (ib *ingressBuild) routesOfProtectedLosers(served []candidate) []*model.Rou
 		if checks == "" || lost.Path.Withdrawn {         // The loser is public, or the user has removed it anyway.
 			continue
 		}
-		// Index the matches of the served paths on first use. A path can have several.
+		// Index the matches of the served paths on first use. A path can have several, for example a literal match and a regex.
 		if matchesByPath == nil {
 			matchesByPath = map[*claim.Path][]model.PathMatch{}
 			for j := range served {
 				matchesByPath[served[j].Path] = append(matchesByPath[served[j].Path], ib.pathMatch(&served[j]))
 			}
 		}
-		// The winner may itself have lost a later conflict. ib.losses is in chronological order, so such a loss is in ib.losses[i:].
+		// ib.losses is in chronological order, so if the winner has lost a conflict later on, that loss is in ib.losses[i:].
 		for _, match := range matchesOfFinalWinner(lost.winner, ib.losses[i:], matchesByPath) {
 			routes = append(routes, &model.Route{
 				Match: model.Match{Path: match}, Checks: checks, SkipsLogin: lost.Path.SkipsLogin(), Source: lost.Version.Source(),
@@ -157,9 +156,10 @@ func matchesOfFinalWinner(winner *claim.Path, laterLosses []loss, matchesByPath 
 	return matchesByPath[winner]
 }
 
-// ingressesWithEarlierRegexes returns the Ingresses that still have a regex from before their latest edit. There are two ways in which such
-// a regex survives an invalid edit. Either the last good version is still served (Withdrawn), or an earlier stage has copied the regex into
-// the new version, as a path that rejects all requests.
+// ingressesWithEarlierRegexes returns the Ingresses that still have a regex from before their latest, invalid edit. Such a regex survives
+// in one of two ways:
+//   - The last good version of the Ingress is still served. The regex is then marked as Withdrawn.
+//   - The new version is served, and the regex was copied into it as a path that rejects all requests.
 func ingressesWithEarlierRegexes(candidates []candidate) map[*core.Entry]bool {
 	ingresses := map[*core.Entry]bool{}
 	for i := range candidates {

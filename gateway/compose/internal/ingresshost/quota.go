@@ -16,8 +16,8 @@ import (
 	"headgate/gateway/problem"
 )
 
-// hostQuota divides the size limit of one host fairly among the namespaces that have paths on it. For example, if the limit is 1000 kB
-// and three namespaces need 100, 200 and 5000 kB, each may use 700 kB. Only the third namespace loses paths.
+// hostQuota divides the size limit of one host fairly among the namespaces that have paths on it. For example, the limit is 1000 kB, and
+// three namespaces need 100, 200 and 5000 kB. The first two get what they need. The third gets the remaining 700 kB, and loses some paths.
 type hostQuota struct {
 	*ingressBuild                       // the host that is being built; it also provides the limits HostBytes and SlowRegexes
 	candidates           []candidate    // the Ingress paths of the host
@@ -35,7 +35,8 @@ type hostQuota struct {
 func (ib *ingressBuild) enforceQuota(host *model.Host, candidates []candidate) {
 	quota := &hostQuota{ingressBuild: ib, candidates: candidates, routes: host.Routes, maxBytesPerNamespace: fairshare.Unlimited}
 	quota.dropSlowRegexes()
-	// Fast path: the whole host fits into the share that a single namespace may take.
+	// Fast path: nothing can exceed a quota if the whole host fits into the largest possible quota. That is MaxPerOwner, 15/16 of the limit.
+	// The last sixteenth is reserved for other namespaces.
 	if len(quota.droppedSlowRegexes) == 0 && sizeUpperBound(host) <= fairshare.MaxPerOwner(ib.HostBytes) {
 		return
 	}
@@ -74,16 +75,18 @@ func (q *hostQuota) namespaceOf(i int) string { return q.candidates[i].Version.M
 // fitAttempt is one way to spend a namespace's quota.
 //
 // A dropped path must return 503. Otherwise its requests could go to another namespace's "/". So the dropped paths are replaced by
-// "blocking" routes, which return 503. To save space, a blocking route matches only the first bytes of a path: one route for "/api/v"
-// covers both /api/v1 and /api/v2. A shorter prefix needs fewer routes, but also blocks more requests that the other namespace should
-// serve.
+// "blocking" routes, which return 503. To save space, a blocking route matches only a short prefix, which several paths share. A shorter
+// prefix needs fewer routes, but also blocks more requests that the other namespace should serve.
 type fitAttempt struct {
 	servedSixteenths int64 // how many sixteenths of the quota go to served routes; the remainder is left for the blocking routes
-	extraBytes       int   // the bytes that a blocking prefix adds to its served parent path and a slash; 1 gives "/api/v" below /api
+	// bytesAfterParent sets the length of the prefixes. Suppose that /api is served, and /api/v1 and /api/v2 are dropped. With the value 1,
+	// one byte is kept after "/api/", so a single route for "/api/v" blocks both.
+	extraBytes int
 }
 
-// fitAttempts lists the attempts, best first. The first attempt serves the most paths and blocks the others most precisely.
-// The later attempts save space by serving fewer paths, by using shorter prefixes, or both.
+// fitAttempts lists the attempts in the order in which they are tried. The first one serves the most paths, and blocks the others most
+// precisely. The next three save space, but keep the prefixes at 12 bytes or more. Only if that fails are the prefixes cut further. The
+// last attempt serves no path of a namespace that exceeds its quota.
 func fitAttempts() []fitAttempt {
 	return []fitAttempt{
 		{servedSixteenths: 15, extraBytes: 48},
@@ -160,7 +163,8 @@ func (q *hostQuota) dropSlowRegexes() {
 			slowIndexes = append(slowIndexes, i)
 		}
 	}
-	// SlowRegexes is the limit for the whole host. If even a single namespace could have all the slow regexes, none needs to be dropped.
+	// q.SlowRegexes is the limit for the whole host, and MaxPerOwner is the most that one namespace can get of it. Up to that number, all slow
+	// regexes fit, whoever owns them.
 	if int64(len(slowIndexes)) <= fairshare.MaxPerOwner(q.SlowRegexes) {
 		return
 	}

@@ -9,10 +9,7 @@ import (
 )
 
 // A host without TLS settings can "borrow" a certificate. For example, shop.example.com may use the certificate of an Ingress for
-// *.example.com. It may also use the default certificate, if that is valid for the hostname (defaultCertificateCovers).
-//
-// An ingressBuild builds one host. ib.key identifies the host by its hostname and Ingress class, and ib.entries are the Ingresses that
-// have rules for it, oldest first. The field Served of an entry is the version of the Ingress that is in use.
+// *.example.com. It may also use the default certificate, if that is valid for the hostname.
 
 // borrowCertificate finds a certificate for a host that no spec.tls entry covers. It returns the certificate ("" for the default
 // certificate), and whether the host has TLS. As in ingress-nginx, the host gets TLS in two cases:
@@ -21,8 +18,10 @@ import (
 //
 // Unlike in ingress-nginx, the borrowed certificate must be valid for the host.
 func (ib *ingressBuild) borrowCertificate() (model.CertificateID, bool) {
+	// ib.entries are the Ingresses that have rules for the host, oldest first. ib.ingressesWithTLS collects those that turn TLS on, and later
+	// decides about HTTPS redirects and HSTS. A wildcard's certificate counts as if the oldest Ingress had turned TLS on.
 	if id, found := ib.certificateOfWildcard(); found {
-		ib.ingressesWithTLS.add(ib.entries[0]) // Records that TLS is on, as if the oldest Ingress had configured it.
+		ib.ingressesWithTLS.add(ib.entries[0])
 		return id, true
 	}
 	for _, e := range ib.entries {
@@ -55,9 +54,8 @@ func (ib *ingressBuild) certificateOfWildcard() (model.CertificateID, bool) {
 			}
 			continue
 		}
-		// Use the Secret if its certificate is valid for the host. A Secret that has been broken ever since the daemon started cannot be checked,
-		// because the daemon has never seen a certificate in it. Use such a Secret too, because the proxy may still have its last good
-		// certificate.
+		// Use the Secret if its certificate is valid for the host. That cannot be checked if the Secret has been broken ever since the daemon
+		// started. Use the Secret in that case too, because the proxy may still have its last good certificate.
 		cert, err := ib.readCertificate(tlsEntry.secret())
 		brokenSinceStart := cert == nil && err != nil
 		if brokenSinceStart || ib.hasCertificateForHost(tlsEntry) {
@@ -67,12 +65,15 @@ func (ib *ingressBuild) certificateOfWildcard() (model.CertificateID, bool) {
 	return "", false
 }
 
-// markHostsWithChangedSharedCertificate marks the hosts for rebuilding that may borrow a certificate which has changed. If the TLS settings
-// of a wildcard host have changed (DirtyWildcards), those are the hosts below it. If the names in a default certificate have changed, they
-// are all hosts. The function scans all hosts, because an index would contain almost all of them anyway.
+// markHostsWithChangedSharedCertificate schedules a rebuild of the hosts that may borrow a changed certificate:
+//   - If the TLS settings of *.example.com have changed (DirtyWildcards), it marks the hosts below it, such as shop.example.com.
+//   - If the names in a default certificate have changed, it marks all hosts.
+//
+// It scans all hosts, because an index of the possible borrowers would contain almost all of them anyway.
 func (st *Stage) markHostsWithChangedSharedCertificate() {
 	in := &st.Inputs
-	defaultChanged := st.readDefaultCertificate("") // "" stands for all classes without addresses of their own.
+	// An Ingress class with its own IP addresses can have its own default certificate. All other classes share the one of the class "".
+	defaultChanged := st.readDefaultCertificate("")
 	for _, class := range st.Options.Settings.Classes {
 		classChanged := st.readDefaultCertificate(class.Name)
 		defaultChanged = defaultChanged || classChanged
