@@ -30,9 +30,9 @@ func Families() []Family {
 
 // routeFamilies lists the metrics that have series for each route.
 //
-// Histograms are exported as three separate counters: _bucket, _sum and _count. The reason is that dashboards for ingress-nginx need the
-// label "status" on request_duration_seconds_count. In a real histogram, the buckets would need that label too, but the proxy does not keep
-// buckets for each status. As a separate counter, that _count can take its values from requests_total, which has the label.
+// Dashboards for ingress-nginx need the label "status" on request_duration_seconds_count. In a real histogram, the buckets would need that
+// label too, but the proxy does not keep buckets for each status. So a histogram is exported as three separate counters: _bucket, _sum and
+// _count. That lets _count take its values from requests_total, which has the label.
 func routeFamilies() []Family {
 	renamed := func(ingressNginxName, headgateName, help string) Family {
 		return Family{Name: prefix + ingressNginxName, Kind: "counter", Help: help, headgateName: headgateName}
@@ -136,8 +136,8 @@ func relabel(routes []*proxymetrics.Route, controllerLabels string, canaries can
 		if isCanary {
 			key.Ingress = canary.mainIngress
 		}
-		// The labels of a sample must be in alphabetical order. A route's labels are stored in pieces, between which each sample inserts its own
-		// method, reason or status. The labels that are added here (marked with +) sort at the start of two of those pieces:
+		// The labels of a sample must be in alphabetical order. A route's labels are stored in pieces, so that a sample can insert its own label
+		// method, reason or status between them. The new labels (marked with +) belong at the start of two pieces:
 		//
 		//	BeforeMethod: +canary, +controller_*, host, ingress, kind
 		//	BeforeReason: +namespace, port

@@ -32,8 +32,10 @@ type Claim struct {
 	// Object is the version that the claim was read from.
 	Object Object
 	// DependsOnOtherObjects is set for all Gateway API objects, and for no others. Their claims also depend on permissions from other objects,
-	// as an HTTPRoute depends on its Gateway. A previous claim could rely on a permission that has since been withdrawn, so gateway/compose
-	// never falls back to it. Instead, the translator reads the object's last good version again, and makes a new claim.
+	// as an HTTPRoute depends on its Gateway.
+	//
+	// Such a permission may be withdrawn, so gateway/compose never falls back to a previous claim of these objects. Instead, the translator
+	// makes a new claim from the object's last good version.
 	DependsOnOtherObjects bool
 	// Newest is nil unless the translator has made this claim from the last good version. It is then the claim of the newest, invalid version.
 	// For example, if the invalid edit has added /admin with a login, Newest shows that /admin must be protected.
@@ -41,8 +43,8 @@ type Claim struct {
 
 	// ListedClass is the name of an Ingress's class, if headgate.yaml lists that class in ingressClasses. Otherwise it is "".
 	ListedClass string
-	// Class names the same class, but only if that class has IP addresses of its own. Otherwise it is "". Such a class routes independently of
-	// the others: it can have its own shop.example.com. So Class is also part of the keys in Hosts.
+	// Class equals ListedClass if that class has IP addresses of its own, and is otherwise "". Such a class routes independently of the
+	// others: it can have its own shop.example.com. So Class is also part of the keys in Hosts.
 	Class model.ClassName
 
 	// IngressTLS holds the TLS settings of an Ingress.
@@ -92,8 +94,8 @@ type Claim struct {
 	InvalidReason string
 	// FailClosedReason says why the paths return 503 even if there is a last good version: their access control is broken or not supported.
 	FailClosedReason string
-	// IgnoresForeignPolicies concerns Services that another product's policy protects, which headgate cannot enforce. If the flag is set, the
-	// object sends requests to them anyway.
+	// IgnoresForeignPolicies is set if the object may send requests to a Service that another product's policy protects, although headgate
+	// cannot enforce that policy.
 	IgnoresForeignPolicies bool
 	// Shadow is set while another controller still owns the object. It is served, but nothing about it is written to the cluster.
 	Shadow bool

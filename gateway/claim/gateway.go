@@ -8,9 +8,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Gateway holds the listeners that a Gateway API Gateway requests. It is part of a Claim, the translated form of a Kubernetes object. The
-// listeners are opened on the addresses that Claim.Addresses requests. If the Gateway requests no specific address or pool, and no pool
-// offers an address, the listeners use the edge hosts' own addresses.
+// Gateway holds the listeners that a Gateway API Gateway requests. It is part of a Claim, the translated form of a Kubernetes object.
+//
+// The listeners are opened on the addresses that Claim.Addresses requests from a pool. They use the edge hosts' own addresses instead if no
+// pool offers an address, and the Gateway has not asked for a specific address or pool.
 type Gateway struct {
 	// Listeners are in the order of precedence.
 	Listeners []PortListener
@@ -29,8 +30,8 @@ type PortListener struct {
 	// Certificates are the Secrets in the listener's certificateRefs. If both this list and StoredCertificates are empty, a listener with the
 	// protocol TLS does not terminate TLS, but passes it through.
 	Certificates []snapshot.Key
-	// StoredCertificates are the "stored" certificates for Host, the preferred first. Those are the certificates that headgate has obtained
-	// through ACME. One of them may be served instead of Certificates.
+	// StoredCertificates are the certificates for Host that headgate has obtained through ACME, the preferred first. One of them may be served
+	// instead of Certificates.
 	StoredCertificates []snapshot.Key
 	// ACMEOrderName is the name for which a certificate must be ordered through ACME, or "" if none is needed.
 	ACMEOrderName model.HostName
@@ -40,8 +41,9 @@ type PortListener struct {
 	// OrdersOnlyListedNames is set if the Gateway has no annotation that asks for ACME. The hostname of a route then gets a certificate only
 	// if the administrator's ACME settings list its domain or namespace.
 	OrdersOnlyListedNames bool
-	// FallsBackToStored is set if the listener orders nothing, but stored certificates exist, for example because it has used ACME earlier. It
-	// serves a stored certificate if its Secrets have no valid one for a name. This flag also stops the orders of HasCertificatePerRoute.
+	// FallsBackToStored is set if the listener does not ask for ACME, but may still use the certificates that headgate has obtained earlier.
+	// It serves one of them for a name if its Secrets have no valid certificate. Such a listener orders nothing, even with
+	// HasCertificatePerRoute.
 	FallsBackToStored bool
 	// ClientCAs configures mutual TLS. It is nil if clients are not asked for a certificate.
 	ClientCAs *ClientAuthorities

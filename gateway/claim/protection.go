@@ -23,19 +23,16 @@ const (
 
 // Protects reports whether the path p has an access check. c is the translated form of the path's object, such as an Ingress.
 // Any reference to an EdgePolicy counts as a check, because a check may be added to that policy at any time.
-//
-// This file reads three fields named AccessFingerprint. Each is a text that identifies a set of checks, and is empty if there are none:
-//   - That of AttachedPolicies covers all policies that apply to the path, including those of the Gateway and the configuration.
-//   - That of the Path covers the checks of one Gateway API rule.
-//   - That of the Claim covers the checks of the whole object, such as the annotations of an Ingress, except for its IP lists.
 func (c *Claim) Protects(p *Path) bool {
+	// An AccessFingerprint is a text that identifies a set of checks, and is empty if there are none. This one covers all policies that apply
+	// to the path, including those of the Gateway and the configuration.
 	policiesHaveChecks := p.Filters.AttachedPolicies().AccessFingerprint != ""
 	return len(c.Policies) > 0 || policiesHaveChecks || c.ProtectsItself(p)
 }
 
 // ProtectsItself is like Protects, but ignores the policies of the whole object, of its Gateway and of the configuration.
 func (c *Claim) ProtectsItself(p *Path) bool {
-	ruleHasChecks := p.AccessFingerprint != ""
+	ruleHasChecks := p.AccessFingerprint != "" // The path's fingerprint covers the checks of one Gateway API rule.
 	// UnenforceableReason is set if the path's access control cannot be enforced, and FailClosedReason if that of the whole object cannot.
 	failsClosed := p.Filters.UnenforceableReason != "" || c.FailClosedReason != ""
 	restrictsClientIPs := c.IPAllowList != nil
@@ -43,7 +40,9 @@ func (c *Claim) ProtectsItself(p *Path) bool {
 		return true
 	}
 	if !p.SkipsLogin() {
-		return c.AccessFingerprint != "" // The usual case: the checks of the object apply to all its paths.
+		// This is the usual case. The claim's fingerprint covers the checks of the whole object, such as the annotations of an Ingress. It leaves
+		// out the IP lists, which were tested above.
+		return c.AccessFingerprint != ""
 	}
 	// c.AccessFingerprint is of no use here, because it includes the login from which this path is exempt. Look for another check instead.
 	applies := func(check model.Filter) bool { return !p.isExemptFrom(check) }
@@ -109,8 +108,9 @@ func (c *Claim) ByMatch(paths []Path) map[MatchKey]*Path {
 	return index
 }
 
-// WhyNoClientIP returns the error message for an object whose client IP checks fail closed. That happens if the ConfigMap of its
-// Ingress class lists trusted proxies that headgate does not apply, so that headgate would see a proxy's IP instead of the client's.
+// WhyNoClientIP returns the error message for an object whose checks of the client IP fail closed. That happens if the ConfigMap of its
+// Ingress class lists trusted proxies, but headgate does not apply that list. headgate would then check a proxy's IP instead of the
+// client's.
 func (c *Claim) WhyNoClientIP() string {
 	return "access depends on the client IP, but the trusted proxies in the ConfigMap of class " + c.ListedClass + " are not in force; " +
 		"have the administrator write them into headgate.yaml, as the problem SharedSetting of that ConfigMap says"

@@ -27,9 +27,8 @@ type Settings struct {
 	Delivery *model.Delivery
 	// NoIdleTimeout is set if a Gateway API rule has timeouts of its own, which are in Delivery. They replace the proxy's idle timeout.
 	NoIdleTimeout bool
-	// Proxying may hold a value from an annotation of the Ingress, or a default from the configuration. A policy may override only a default,
-	// so these flags mark the values that come from annotations. OwnBuffering is for the buffering of requests (RequestBuffering), and
-	// OwnBuffers is for the size and number of the response buffers.
+	// OwnBuffering is set if Proxying.RequestBuffering comes from an annotation of the Ingress, and not from a default in the configuration.
+	// OwnBuffers says the same about the size and number of the response buffers. A policy may override a default, but not an annotation.
 	OwnBuffering, OwnBuffers bool
 }
 
@@ -100,7 +99,7 @@ type PeerTLS struct {
 	// WithoutSecret is set if the settings come from an nginx snippet, such as proxy_ssl_name. As in ingress-nginx, a snippet works without a
 	// Secret, while the proxy-ssl-… annotations do not.
 	WithoutSecret bool
-	// NameOfHost is set if the name to verify is not Name, but the hostname of each routing rule, such as shop.example.com.
+	// NameOfHost makes the proxy ignore Name. The backend's certificate must then have the hostname of the rule, such as shop.example.com.
 	NameOfHost bool
 }
 

@@ -1,8 +1,8 @@
 package nginxconf
 
 // writeAccessLog configures the access log in ingress-nginx's format, in JSON, or in a custom format. The built-in formats omit the query
-// of the request and of the referer, because queries carry tokens and personal data. A request is not logged at all if Lua sets
-// $headgate_log to 0. Lua also sets $headgate_reason, which says why a request has failed, such as "no-route".
+// of the request and of the referer, because queries carry tokens and personal data. They include $headgate_reason, in which Lua says why a
+// request has failed, such as "no-route".
 func (c conf) writeAccessLog(w *writer) {
 	if !c.hasAccessLog {
 		w.lines("access_log off;", "")
@@ -48,6 +48,7 @@ func (c conf) logsDashForMissingValues() bool {
 	return c.accessLogFormat != AccessLogJSON
 }
 
+// writeAccessLogFile writes the directive access_log. Lua can keep a request out of the log by setting $headgate_log to 0.
 func (c conf) writeAccessLogFile(w *writer) {
 	w.directive("access_log", c.accessLog, literal("headgate buffer=64k flush=1s if=$headgate_log"))
 }

@@ -15,8 +15,7 @@ import (
 //   - path: a validated file name, which is written in quotes
 //   - join: several values, which are concatenated without spaces
 
-// firewall holds the validated ModSecurity settings of a profile. A profile p has two fields with similar names: p.Firewall holds the
-// settings as the user has requested them, and p.firewall points to this struct.
+// firewall holds the validated ModSecurity settings of a profile, which is a set of proxy settings with its own location.
 type firewall struct {
 	module        path
 	rules         []path
@@ -59,13 +58,13 @@ func (p profile) hasFirewall() bool { return p.firewall != nil }
 
 // loadFirewall loads the module only if a profile uses it, because its handlers slow down every request.
 func (c conf) loadFirewall(w *writer) {
-	// All profiles use the same module file, so take it from the first profile. c.modules lists the modules that are loaded anyway.
+	// All profiles use the same module file, so take it from the first profile that has a firewall.
 	first := slices.IndexFunc(c.profiles, profile.hasFirewall)
 	if first < 0 {
 		return
 	}
 	module := c.profiles[first].firewall.module
-	if !slices.Contains(c.modules, module) {
+	if !slices.Contains(c.modules, module) { // c.modules lists the modules that nginx.conf loads anyway.
 		w.directive("load_module", module)
 	}
 }
@@ -90,7 +89,8 @@ func (c conf) writeFirewallRules(w *writer) {
 	} {
 		w.lines("modsecurity_rules '" + rule + "';")
 	}
-	// Load the Core Rule Set if any profile wants it. enableFirewall removes it again in the other locations.
+	// Load the Core Rule Set if any profile wants it. enableFirewall removes it again in the other locations. p.Firewall holds the settings
+	// that the user has requested, whereas p.firewall holds the validated paths.
 	wantsCoreRules := func(p profile) bool { return p.hasFirewall() && p.Firewall.CoreRules }
 	if at := slices.IndexFunc(c.profiles, wantsCoreRules); at >= 0 {
 		// Build one quoted argument, such as 'Include setup.conf\nInclude rules/*.conf\n'. The files must be loaded by the same directive, so
@@ -120,9 +120,9 @@ func (c conf) enableFirewall(w *writer, p profile) {
 		w.directive("modsecurity_transaction_id", join{literal(`"`), id, literal(`"`)})
 	}
 	// ModSecurity logs its findings at the level info, so this location needs that level. error_log cannot set a level without a destination,
-	// so repeat the global destination. That may be the error queue, a file from which Lua copies messages to the real log.
+	// so repeat the global destination.
 	var log value = c.errorLog
-	if c.hasErrorQueue {
+	if c.hasErrorQueue { // The error queue is a file from which Lua copies messages to the real log.
 		log = c.errorQueue
 	} else if c.logsToStderr {
 		log = literal("stderr")

@@ -24,11 +24,12 @@ func (c conf) writeForwardingSettings(w *writer) {
 		trusted = append(trusted, name(network.Masked().String()))
 	}
 	assignNames(w, "trusted_proxies", trusted)
-	// With `trusts`, Lua keeps the forwarding headers of each request for which $headgate_trusted is 1.
+	// If a proxy is trusted, Lua must check $headgate_trusted for each request. It keeps the forwarding headers if that variable is 1.
 	if c.trustsProxies() {
 		w.lines("trusts = true,")
 	}
-	// A proxy that is trusted only for the PROXY protocol sets `trusts` too. `trusts_headers` says that its HTTP headers are also trusted.
+	// `trusts` is also set for a proxy that is trusted only for the PROXY protocol. `trusts_headers` says that its HTTP headers are trusted
+	// too.
 	if c.trustsProxies() && c.settings.UseForwardedHeaders {
 		w.lines("trusts_headers = true,")
 	}
@@ -69,9 +70,9 @@ func (c conf) clientPort(l model.Listener) number {
 // X-Forwarded-Port, or else from X-Forwarded-Host, or else from the default port of X-Forwarded-Proto. Without such headers, it is
 // $headgate_own_port, the port that the client has used to reach this gateway.
 func (c conf) declareForwardedPort(w *writer) {
-	// The first map applies clientPort. It turns a listener's scheme and port, such as "https8443", into the published port, such as 443.
-	// Normally the result is $headgate_own_port. With the PROXY protocol, the load balancer may report another port, so the result goes into
-	// an intermediate variable, and declareTrustVariables chooses between the two.
+	// The first map turns a listener's scheme and port, such as "https8443", into the port that clients use, such as 443. Its result normally
+	// goes into $headgate_own_port. With the PROXY protocol, it goes into $headgate_listener_port instead, because a trusted load balancer may
+	// report another port, which then takes precedence.
 	//
 	// w.block takes the body of the map first, and its first line last.
 	w.block(func() {
@@ -101,10 +102,10 @@ func (c conf) declareForwardedPort(w *writer) {
 		w.directive(`"~*^\s*(?:https|wss)\b"`, publishedHTTPS)
 		w.directive(`"~*^\s*(?:http|ws)\b"`, publishedHTTP)
 	}, "map $http_x_forwarded_proto $headgate_scheme_port")
-	// Each of these three maps overrides the result of the map before it:
-	//   1. The port of the first host in X-Forwarded-Host, such as 8443 in "a.example:8443, b.example".
-	//   2. X-Forwarded-Port.
-	//   3. If the client is not a trusted proxy, all these headers are ignored.
+	// Three more maps finish the choice. Each overrides the result of the map before it:
+	//   1. If the first host in X-Forwarded-Host has a port, use it. For "a.example:8443, b.example", that is 8443.
+	//   2. If X-Forwarded-Port is set, use it.
+	//   3. If the request does not come from a trusted proxy, ignore all these headers, and use $headgate_own_port.
 	w.lines(
 		`map $http_x_forwarded_host $headgate_host_port {`,
 		`    default $headgate_scheme_port;`,

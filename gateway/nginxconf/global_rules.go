@@ -7,9 +7,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// Global rules are the administrator's settings for all virtual hosts, such as blocked client IPs and additional headers. A "format" is
-// a text with nginx variables: the access log format, or the value of such a header. The types literal, name, number, quoted and join
-// turn values into text that is safe to write into nginx.conf.
+// Global rules are the administrator's settings for all virtual hosts, such as blocked client IPs and additional headers. The types
+// literal, name, number, quoted and join turn values into text that is safe to write into nginx.conf.
 
 // writeGlobalRuleSettings writes the Lua table fields that tell global_rules.lua which global rules it must run before routing.
 func (c conf) writeGlobalRuleSettings(w *writer) {
@@ -26,7 +25,7 @@ func (c conf) writeGlobalRuleSettings(w *writer) {
 		}
 		assignNames(w, "configured_headers", configured)
 	}
-	// The variables that describe the matched route, such as $headgate_route_name, are set by Lua only if a format reads them.
+	// Lua sets the variables that describe the matched route, such as $headgate_route_name, only if the log format or a header reads them.
 	if c.formatsUse(model.RouteVariablePrefix) {
 		w.lines("route_variables = true,")
 	}
@@ -66,16 +65,17 @@ func (c conf) formatsUse(prefix string) bool {
 // Outside a server block, a variable is declared with a map that has only a default: map "" $headgate_route_name { default ""; }.
 func (c conf) declareFormatVariables(w *writer) {
 	if c.formatsUse(model.RouteVariablePrefix) {
-		// RouteVariablePrefix is "headgate_route_". `all` collects the variables, for a final dummy map that reads them.
-		var all literal
+		// Declare $headgate_route_namespace, $headgate_route_name and so on. Lua can set a variable only if nginx.conf reads it, so a final dummy
+		// map reads them all.
+		var allVariables literal
 		for _, part := range []literal{"namespace", "name", "service", "port", "path"} {
 			w.lines(`map "" $` + model.RouteVariablePrefix + part + ` { default ""; }`)
-			all += "$" + model.RouteVariablePrefix + part
+			allVariables += "$" + model.RouteVariablePrefix + part
 		}
-		w.lines(`map "` + all + `" $headgate_route { default ""; }`) // Lua can set a variable only if nginx.conf reads it
+		w.lines(`map "` + allVariables + `" $headgate_route { default ""; }`)
 	}
-	// declare writes "directive $variable { body }" if a format uses the variable. formatsUse matches a prefix, and formats spell a variable
-	// as "${name}". So appending "}" to the name makes the match exact.
+	// declare writes "directive $variable { body }" if the log format or a header uses the variable. formatsUse matches only a prefix. But
+	// variables are always spelled "${name}" there, so appending "}" to the name makes the match exact.
 	declare := func(directive, variable, body literal) {
 		if c.formatsUse(string(variable) + "}") {
 			w.lines(directive + " $" + variable + " { " + body + " }")
@@ -87,7 +87,8 @@ func (c conf) declareFormatVariables(w *writer) {
 	const traceparent = "map $http_traceparent"
 	declare(traceparent, "headgate_sent_trace", `"~^\w\w-(?<headgate_trace_digits>\w{32})-" $headgate_trace_digits;`)
 	declare(traceparent, "headgate_sent_span", `"~^\w\w-\w{32}-(?<headgate_span_digits>\w{16})-" $headgate_span_digits;`)
-	// The following variables are otherwise declared only behind trusted proxies. Give them plain values, so that any format works.
+	// Other code declares the following variables, but only if proxies are trusted. Otherwise give them plain values, so that any format
+	// works.
 	if !c.trustsProxies() {
 		declare(`map ""`, "headgate_best_host", "default $headgate_host;")
 		declare(`map ""`, "headgate_scheme", "default $scheme;")

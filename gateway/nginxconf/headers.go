@@ -49,7 +49,7 @@ func (c conf) backendRequestHeadersOf(p profile) []header {
 	if p.PeerHost { // the route overrides Host, which is the first header
 		headers[0].value = literal("$headgate_peer_host")
 	}
-	// If a configuration snippet may override a header, send a variable instead of the fixed value.
+	// An Ingress's nginx snippet may override a header. In that case, send a variable that Lua can set, instead of the fixed value.
 	for i, h := range headers {
 		if variable := p.headerVariable(h); variable != nil {
 			headers[i].value = variable
@@ -84,8 +84,8 @@ func setHeaders(w *writer, headers []header) {
 	}
 }
 
-// joinHeaders packs the standard headers into the value of the first header, Host. That is an optimization: nginx spends as much time on
-// each proxy_set_header as Lua spends on building all headers. For three of the headers, the result looks like this:
+// joinHeaders packs the standard headers into the value of the first header, Host, separated by line breaks. That is faster, because one
+// proxy_set_header costs nginx as much time as building all headers costs Lua. For three of the headers, the result looks like this:
 //
 //	proxy_set_header Host "$hg_head\r\nX-Forwarded-Port: 443\r\nX-Scheme: https";
 //	proxy_set_header X-Forwarded-Port "";

@@ -38,7 +38,7 @@ type serverKey struct {
 }
 
 type tlsServer struct {
-	*model.TLSServer      // its field List is the OpenSSL cipher list, and ClientOrder makes nginx prefer the client's order of ciphers
+	*model.TLSServer      // the requested ciphers and client CAs
 	ca, crl          path // the files with the client CAs and with the certificate revocation list
 }
 
@@ -75,7 +75,7 @@ func newHostTLS(m model.HostTLS, dir path, refused map[string]string) hostTLS {
 
 // assignHosts assigns each host to its server block, and computes sessionCacheSuffix.
 func (t *hostTLS) assignHosts(m model.HostTLS, validServers map[string]bool) {
-	hasWildcardHost := len(m.Hosts) > 0 && m.Hosts[0].Name.Wildcard() // Wildcards sort first.
+	hasWildcardHost := len(m.Hosts) > 0 && m.Hosts[0].Name.Wildcard() // m.Hosts is sorted, and wildcards come first.
 	var hashInput []byte
 	for _, h := range m.Hosts {
 		if !validServers[h.Server] {
@@ -93,8 +93,9 @@ func (t *hostTLS) assignHosts(m model.HostTLS, validServers map[string]bool) {
 		hostAndClass := host.In(h.Class).Text() // such as "pay.test", or "pay.test/@internal" for a host of an Ingress class
 		t.hosts[server] = append(t.hosts[server], host)
 		t.authorities = append(t.authorities, name(hostAndClass+"="+h.Authority))
-		// The suffix must change whenever the set of hosts that verify clients changes. So hash each host that has a CA. If there are wildcards,
-		// a host without a CA matters too: if *.a.test verifies clients, an entry for www.a.test turns verification off for that name.
+		// The suffix must change whenever the set of hosts that verify clients changes, so hash each host that has a CA.
+		//
+		// With wildcards, hash the other hosts too. If *.a.test verifies clients, an entry for www.a.test without a CA exempts that name.
 		if h.Authority != "" || hasWildcardHost {
 			hashInput = fmt.Appendf(hashInput, "%s %s\n", hostAndClass, h.Server)
 		}
@@ -194,10 +195,10 @@ func (c conf) writeSecondaryListen(w *writer, group []model.Listener) {
 }
 
 func (s tlsServer) writeHandshakeSettings(w *writer) {
-	if s.List != "" {
+	if s.List != "" { // the OpenSSL cipher list
 		w.directive("ssl_ciphers", name(s.List))
 	}
-	if s.ClientOrder {
+	if s.ClientOrder { // The client's order of ciphers takes precedence.
 		w.lines("ssl_prefer_server_ciphers off;")
 	}
 	if s.CA == "" {
@@ -211,8 +212,8 @@ func (s tlsServer) writeHandshakeSettings(w *writer) {
 	// With optional_no_ca, nginx accepts a client without a trusted certificate, and leaves the decision to the route. 495 is nginx's
 	// internal status for a certificate that it rejects nevertheless.
 	//
-	// A resumed session skips verification, so a session that a client has established with a.test must not give it access to b.test. This
-	// server therefore turns session tickets on. What then happens if the client presents its ticket to b.test depends on nginx:
+	// Session tickets are turned on for a security reason. A resumed session skips verification, so a client must not resume its session with
+	// a.test at b.test. With tickets, such an attempt fails in every version of nginx:
 	//   - Older versions try to resume every session in the default server. That server accepts no tickets, so the client must do a full
 	//     handshake.
 	//   - Newer versions do resume the session. Lua notices the different hostname, and rejects the request with 421.

@@ -37,8 +37,8 @@ type Layout struct {
 	Group string `json:"Group"`
 	// Daemon lets nginx detach itself. If it is false, nginx stays in the foreground, as a child of the process that has started it.
 	Daemon bool `json:"Daemon"`
-	// ExplicitRetries is set if headgate.yaml has the key upstreams.nextUpstream, even with its default value "error timeout". Without the
-	// key, only Ingresses retry a request after a read timeout. With it, Gateway API routes follow the setting too.
+	// ExplicitRetries is set if headgate.yaml has the key upstreams.nextUpstream, even with its default value "error timeout". Gateway API
+	// routes then follow that setting too. Otherwise they never retry a request after a read timeout, although Ingresses do.
 	ExplicitRetries bool `json:"ExplicitRetries,omitzero"`
 	// OpenFiles is worker_rlimit_nofile; 0 leaves the limit that nginx inherits.
 	OpenFiles int `json:"OpenFiles"`
@@ -76,8 +76,8 @@ type Layout struct {
 	// CAPaths is a colon-separated list of files and folders with CA certificates, which the daemon trusts in addition to the system's.
 	CAPaths string `json:"CAPaths,omitzero"`
 
-	// The fields whose names start with Keep retain parts of the running nginx.conf. New routes are pushed to nginx only after a reload. So
-	// for a moment, the old routes run with the new nginx.conf, and still need those parts.
+	// After a reload, the daemon needs a moment to push the new routes. Until then, the old routes run with the new nginx.conf. The fields
+	// whose names start with Keep retain the parts of the running nginx.conf that those routes need.
 	//
 	// KeepProfiles are rendered in addition to the model's profiles (named locations). Pass the ProfileList of the running configuration.
 	KeepProfiles []model.Profile `json:"KeepProfiles"`

@@ -16,8 +16,8 @@ const (
 	metricsBytes = literal("64m")
 	// clientsBytes holds 60,000 sticky sessions by client IP.
 	clientsBytes = literal("16m")
-	// The filters keep values such as the counters of rate limits in a key-value store, which allows 900,000 entries. Each entry takes
-	// 128 bytes of storeBytes and 64 bytes of storeIndexBytes. There is also room for plugins to store 2,250 strings of 4 KiB.
+	// storeBytes and storeIndexBytes hold the key-value store in which filters keep values such as the counters of rate limits. The store
+	// allows 900,000 entries, and each takes 128 bytes in the first dict and 64 in the second. Plugins can also store 2,250 strings of 4 KiB.
 	storeBytes      = literal("128m")
 	storeIndexBytes = literal("64m")
 	// limitsBytes is the dict in which release 0.3 keeps counters and bans. After an upgrade from that release, the key-value store imports
@@ -139,8 +139,8 @@ func (c conf) writeLuaNameLists(w *writer) {
 			profilesWithOwnHeaders = append(profilesWithOwnHeaders, name(p.Name()))
 		}
 	}
-	// Many routes have a profile that equals the default one, except that it runs filters. Tell Lua the name of that profile, because for such
-	// a route it can often run the filters in the default location, and save the internal redirect.
+	// Many routes use the default profile plus filters. Tell Lua the name of that profile. For such a route, Lua can often run the filters in
+	// the default location, which saves an internal redirect.
 	c.writePlainFilterProfile(w)
 	assignNames(w, "streaming", streamingProfiles)
 	assignNames(w, "own_headers", profilesWithOwnHeaders)

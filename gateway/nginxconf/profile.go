@@ -23,8 +23,8 @@ type profile struct {
 	resolvedIdentity *identity // the TLS settings for backends; nil: no client certificate, and backends are not verified
 	resolvedFastCGI  fastcgi
 	firewall         *firewall // ModSecurity; nil: requests are not inspected
-	// Some requests need a variant of the location, for example one that streams a large upload instead of buffering it. To write a variant,
-	// its writer copies the profile and sets the following fields. In the original profile, they are zero.
+	// Some requests need a variant of the location, for example one that streams a large upload instead of buffering it. A variant is written
+	// from a copy of the profile, in which the following fields are set. In the original profile, they are zero.
 	forConcurrencyLimits bool
 	uploadCopy           uploadCopy // which of the variants for uploads this is, or ""
 	copyOf               string     // in a variant for uploads: the name of the original profile
@@ -217,9 +217,8 @@ func (p profile) setsOwnHeaders() bool {
 	return overridesHost || hasLuaFilters
 }
 
-// pool returns the upstream block to which a gRPC or FastCGI location passes its requests. A TLS identity and FastCGI each have a block of
-// their own, whose name is written as a constant, which saves nginx a lookup per request. In all other cases, Lua chooses the block and
-// puts its name into $hg_pool.
+// pool returns the upstream block to which a gRPC or FastCGI location passes its requests. Usually that is $hg_pool, which Lua sets for
+// each request. But a TLS identity and FastCGI each have one fixed block. Its name is written as a constant, which saves nginx a lookup.
 func (p profile) pool() value {
 	switch {
 	case p.resolvedIdentity != nil:
@@ -253,8 +252,7 @@ func writeDefaultTimeouts(w *writer, module literal) {
 	w.lines(module+"_connect_timeout 5s;", module+"_send_timeout 60s;", module+"_read_timeout 60s;")
 }
 
-// These sizes apply if a profile sets none. Where the http block or nginx itself already has the same default, a location omits the
-// directive.
+// These sizes apply if a profile sets none. A location omits a directive if it would only repeat the default of the http block or of nginx.
 const (
 	defaultBufferKiB = number(model.DefaultBufferKiB)
 	defaultBuffers   = number(4)

@@ -111,8 +111,9 @@ func (c conf) clientSchemeVariable() literal {
 	return "$scheme"
 }
 
-// listenerPortVariable returns the variable that receives a listener's published port. Without the PROXY protocol, nothing overrides
-// that port, so it goes straight into $headgate_own_port, the client's port before X-Forwarded-Port is applied.
+// listenerPortVariable returns the variable that receives the public port of a listener, such as 443 for a listener on 8443. Normally that
+// is $headgate_own_port, the client's port before X-Forwarded-Port is applied. With the PROXY protocol, a load balancer may report another
+// port, so a separate variable is needed.
 func (c conf) listenerPortVariable() literal {
 	if c.proxyProtocol {
 		return "$headgate_listener_port"

@@ -17,9 +17,8 @@ func (c conf) writeServer(w *writer, l model.Listener) {
 		w.lines(`server_name "";`)
 		if l.Scheme == model.HTTPS {
 			// Name the hosts that must stay in this default block. Suppose that *.example.com has its own TLS settings, and so its own server block,
-			// while shop.example.com uses the defaults. Unless shop.example.com is named here, nginx picks the block of the wildcard. A serverKey
-			// without an id stands for the default block, of which each Ingress class with its own addresses has one.
-			defaultServer := serverKey{class: c.classOf(l)}
+			// while shop.example.com uses the defaults. Unless shop.example.com is named here, nginx picks the block of the wildcard.
+			defaultServer := serverKey{class: c.classOf(l)} // A key without an id means the default block of the listener's Ingress class.
 			writeServerNames(w, c.hostTLS.hosts[defaultServer])
 		}
 		c.writeServerBody(w, l)
@@ -94,9 +93,9 @@ const declinedRetryPage = literal("error_page 502 = @headgate_refused;")
 //
 //  1. A backend times out, and nginx asks the balancer for another endpoint.
 //  2. The balancer declines. nginx then always generates a 502 (NGX_BUSY in ngx_http_upstream_connect), although 504 would be right.
-//  3. The balancer has therefore appended "t-" to the variable $headgate_peer. This handler sees that, and responds with 504.
+//  3. Before declining, the balancer has appended the marker "t-" to $headgate_peer. This handler sees it, and responds with 504.
 //
-// The marker "l-" means that the request body is too large. A marker such as "503-" holds the status with which the backend responded.
+// There are other markers: "l-" means that the request body is too large, and "503-" means that the backend has responded with 503.
 func writeDeclinedRetryHandler(w *writer) {
 	w.lines(
 		`if ($headgate_peer ~ "t-$") {`,

@@ -56,10 +56,10 @@ func (c conf) writeDynamicTLSPools(w *writer) {
 
 // retryLocation returns the name of the location that retries a request.
 //
-// A profile can have copies for streaming uploads, in which p.uploadCopy adds a suffix to the name of the location. The copies share the
-// retry location of the original profile, because a streamed body is never sent again.
+// A profile can have copies for streaming uploads. A streamed body is never sent again, so the copies share the retry location of the
+// original profile.
 func (p profile) retryLocation() literal {
-	p.uploadCopy = "" // p is passed by value, so the caller is not affected
+	p.uploadCopy = "" // This gives the location name of the original. p is passed by value, so the caller is not affected.
 	return p.location() + "_again"
 }
 
@@ -76,7 +76,7 @@ func writeRetryErrorPages(w *writer, p profile) {
 // variables keep the values that the filters have set.
 func (c conf) writeRetryLocation(w *writer, p profile) {
 	runsLuaFilters := p.Steps
-	if !p.Supervised || !runsLuaFilters { // retries are run by a Lua filter
+	if !p.Supervised || !runsLuaFilters { // A Lua filter performs the retries, so a profile without filters needs no retry location.
 		return
 	}
 	if p.uploadCopy != "" { // a copy for streaming uploads uses the retry location of its original
@@ -84,9 +84,10 @@ func (c conf) writeRetryLocation(w *writer, p profile) {
 	}
 	w.block(func() {
 		w.lines("rewrite_by_lua_block { headgate.retry() }")
-		// The backoff before a retry may last for hours, so nginx should abort the request when the client disconnects. The exception is a
-		// location for Services with concurrency limits. There, a disconnect must not abort an attempt that has reached the backend, so Lua
-		// checks for a disconnect by itself.
+		// The backoff before a retry may last for hours, so nginx should abort the request when the client disconnects.
+		//
+		// That is wrong for Services with concurrency limits, where a disconnect must not abort an attempt that has reached the backend. For
+		// those, Lua checks for a disconnect by itself.
 		if !p.forConcurrencyLimits {
 			w.lines("lua_check_client_abort on;")
 		}

@@ -131,8 +131,7 @@ func reloadReasons(applied Applied, desired Desired, neededBytes int64) []Reason
 		addIf(hasNewProfile || firstConcurrencyLimit, NewProfile)
 		addIf(hasNewIdentity, NewIdentity)
 		addIf(len(ChangedHandshakes(applied.Config.HostTLS, desired.Config.HostTLS)) > 0, HostTLS)
-		// Only adding the log phase needs a reload. One that is no longer needed stays until the next reload, because it costs less than a
-		// reload.
+		// Only adding the log phase needs a reload. If the phase becomes unnecessary, keeping it until the next reload costs less than reloading.
 		addIf(desired.Config.LogPhase && !applied.Config.LogPhase, LogPhase)
 		addIf(applied.Config.Globals != desired.Config.Globals, GlobalSetting)
 	}
@@ -146,10 +145,11 @@ func reloadReasons(applied Applied, desired Desired, neededBytes int64) []Reason
 	return reasons
 }
 
-// findNewProfiles looks for profiles that nginx.conf lacks, and reports why they are needed. A profile includes its identity, which is the
-// certificate, CA and name for TLS to the backend. So renewing such a certificate also creates a new profile. A new profile with an
-// identity that nginx.conf lacks sets hasNewIdentity. Any other new profile sets hasNewProfile. Profiles that are no longer used are no
-// reason to reload.
+// findNewProfiles looks for the profiles that are desired, but missing from the running nginx.conf. Unused profiles are no reason to
+// reload.
+//
+// A profile includes its identity: the certificate, CA and name for TLS to the backend. So renewing such a certificate creates a new
+// profile too. A new profile sets hasNewIdentity if its identity is new, and otherwise hasNewProfile.
 func findNewProfiles(applied, desired nginxconf.Config) (hasNewProfile, hasNewIdentity bool) {
 	// Profiles maps each profile's name to a hash of its text in nginx.conf, and ProfileList holds the profiles themselves.
 	if maps.Equal(applied.Profiles, desired.Profiles) {

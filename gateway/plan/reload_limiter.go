@@ -113,8 +113,8 @@ func Postpone(m, previousModel *model.Model, isMissing func(model.Profile) bool)
 		} else {
 			makeUnavailable(&interim, m.Settings.DefaultProfile)
 		}
-		// Only a profile with Steps has the Lua phases that run filters. Dropping the filters here bypasses no access control: either
-		// canUsePreviousProfile has found that all of them are optional, or the route responds with 503 anyway.
+		// The flag Steps says that a profile has the Lua phases that run filters. Without it, the filters must be dropped. That bypasses no
+		// access control: either canUsePreviousProfile has found that all of them are optional, or the route responds with 503 anyway.
 		if !interim.Profile.Steps {
 			interim.Filters = nil
 		}
@@ -162,8 +162,8 @@ func canUsePreviousProfile(route, previous *model.Route) bool {
 	if old.Supervised || wanted.Supervised {
 		return old.Supervised == wanted.Supervised && !protocolChanged
 	}
-	// After a change of protocol, the route keeps its old backends. If it now names another Service, the old Service may be in a
-	// namespace that has since withdrawn its ReferenceGrant. So the old Service is only safe if it is in the route's own namespace.
+	// After a change of protocol, the route keeps its old backends. If the edit has also switched to another Service, nothing checks any more
+	// that a ReferenceGrant still permits the old one. So the old Service is only safe if it is in the route's own namespace.
 	if protocolChanged && previous.Source.Service != route.Source.Service {
 		oldServiceNamespace, _ := previous.Source.ServiceName()
 		return oldServiceNamespace == route.Source.Namespace

@@ -45,9 +45,9 @@ func traefikFilters() []PolicyKind {
 func middlewareRestricts(spec map[string]any) bool {
 	const harmless = "buffering circuitBreaker compress contentType errors grpcWeb headers inFlightReq rateLimit retry"
 	headers, _ := spec["headers"].(map[string]any)
-	// The type of a middleware is the name of its field in the spec. The next two calls each return a function that tests a map.
-	hasOtherType := hasFieldsOtherThan(harmless)
-	controlsRequests := mentions("allowedhosts customrequestheaders")
+	// The type of a middleware is the name of its field in the spec, as in spec.compress.
+	hasOtherType := hasFieldsOtherThan(harmless)                      // a function that looks for a field that is not in the list
+	controlsRequests := mentions("allowedhosts customrequestheaders") // a function that looks for one of these words
 	return hasOtherType(spec) || controlsRequests(headers)
 }
 
@@ -104,8 +104,8 @@ func (k PolicyKind) readFilter(product string, in rawPolicy) *ForeignPolicy {
 	if k.Kind == KindMiddleware {
 		chain := decodeLeniently[struct{ Middlewares []Key }](rules["chain"]) // a Middleware that runs other Middlewares
 		out.Members = chain.Middlewares
-		// A Middleware that only changes the path prefix or the scheme has both Restricts and AdmitsAll set. It decides which paths of a backend
-		// are reachable, so its changes matter. But it turns no client away, so it does not count as an access check.
+		// Take a Middleware that only changes the path prefix or the scheme. It turns no client away, so it gets AdmitsAll, and does not count as
+		// an access check. But it also has Restricts, because it decides which paths of a backend are reachable, and so its changes matter.
 		mayReject := hasFieldsOtherThan("addPrefix redirectScheme stripPrefix stripPrefixRegex")
 		out.AdmitsAll = !mayReject(rules)
 	}

@@ -29,7 +29,7 @@ func IgnoresForeign(annotations map[string]string) bool {
 }
 
 // ForeignPolicy is the summary of another product's policy: its targets, and whether it restricts access. The type also summarizes a filter
-// that routes refer to by name, such as a Traefik Middleware. A filter has no Targets, and only a filter has the last three fields.
+// that routes refer to by name, such as a Traefik Middleware. A filter has no Targets. Members, AdmitsAll and Routers are only for filters.
 type ForeignPolicy struct {
 	Meta
 	Product   string         `json:"Product"`
@@ -104,11 +104,10 @@ func mayMeanGroup(written, known string) bool {
 }
 
 // foreignKinds returns a Kind for each kind of policy of each known gateway product. A Kind tells headgate how to watch and store objects.
-// It is built from a PolicyKind, which has the policy's API names and a function that tells whether a spec restricts access.
 func foreignKinds() []Kind {
 	var kinds []Kind
 	for _, product := range gatewayControllers() {
-		for _, p := range product.Policies {
+		for _, p := range product.Policies { // p is a PolicyKind: it has the policy's API names, and knows which specs restrict access.
 			kind := p.asKind(func(in rawPolicy) *ForeignPolicy { return p.readPolicy(product.Name, in) })
 			kind.Feature = ForeignPolicies
 			// This text becomes a comment in the generated RBAC role.
@@ -126,8 +125,8 @@ func (k PolicyKind) asKind(read func(rawPolicy) *ForeignPolicy) Kind {
 	name := k.Kind + "." + group
 	list := foreignList{name: name}
 	list.convert = func(in *rawPolicy) (*ForeignPolicy, error) { return read(*in), nil }
-	// list.field must return a pointer to the stored policies. They are in a map, whose entries have no address, so it points to a copy. That
-	// is only good for reading, and foreignList.Patch below does the writing.
+	// list.field must return a pointer to the stored policies, but Go cannot take the address of a map entry. So it returns a pointer to a
+	// copy. That is enough for reading. For writing, foreignList has its own method Patch.
 	list.field = func(s *Snapshot) *[]*ForeignPolicy {
 		policies := s.ForeignPolicies[name]
 		return &policies
@@ -137,9 +136,8 @@ func (k PolicyKind) asKind(read func(rawPolicy) *ForeignPolicy) Kind {
 	}
 }
 
-// foreignList stores the policies of one kind in a Snapshot. The embedded typedList expects a slice field of the Snapshot for each kind,
-// and reaches it through the pointer that typedList.field returns. Foreign kinds have no such field. They share the map
-// Snapshot.ForeignPolicies, in which name is the key.
+// foreignList stores the policies of one kind in Snapshot.ForeignPolicies[name]. It adapts typedList, which is made for the kinds that have
+// a slice field of their own, such as Snapshot.Ingresses.
 type foreignList struct {
 	typedList[rawPolicy, ForeignPolicy, *ForeignPolicy]
 	name string
@@ -278,8 +276,8 @@ func (k PolicyKind) parseTarget(field string, entry any) (PolicyTarget, bool) {
 	ref := decodeLeniently[struct{ Group, Kind, Namespace, Name, SectionName string }](entry)
 	t := PolicyTarget{Kind: targetKind(ref.Kind), Namespace: ref.Namespace, Name: ref.Name, Section: ref.SectionName}
 	inGatewayAPIGroup := strings.HasPrefix(ref.Group, "gateway.net") // tolerates a typo in the rest of the group
-	// t.Kind is "" unless the entry names a kind of Gateway API. Any other kind, such as Deployment, is outside Gateway API. The exception is
-	// an unknown kind in the group of Gateway API, which is taken for a typo, and stays a target.
+	// t.Kind is "" unless the entry names a kind of Gateway API. So a kind such as Deployment counts as outside Gateway API. But if the entry
+	// has the group of Gateway API, an unknown kind is taken for a typo, and the entry stays a target.
 	isOutsideGatewayAPI := ref.Kind != "" && t.Kind == "" && !inGatewayAPIGroup
 	isIstioResource := ref.Group == "networking.istio.io" // Istio has its own kind named Gateway.
 	// Outside Gateway API, only an Ingress or a Service can be a target, and only for the kinds of policy that support it. For a target within

@@ -23,8 +23,8 @@ const (
 	oldCiliumPrefix        = "io.cilium/lb-ipam-"
 )
 
-// AddressAnnotations returns all full names of an address annotation such as "loadBalancerIPs", in order of precedence: headgate's,
-// MetalLB's, and then Cilium's, which has its own names for them. The annotations apply to Services and Gateways.
+// AddressAnnotations returns all full names of an annotation with which a Service or Gateway asks for addresses. For "loadBalancerIPs",
+// they include headgate.io/loadBalancerIPs, metallb.io/loadBalancerIPs and lbipam.cilium.io/ips. The names are in order of precedence.
 func AddressAnnotations(name string) []string {
 	ciliumName := map[string]string{"address-pool": "pool", "allow-shared-ip": "sharing-key", "loadBalancerIPs": "ips"}[name]
 	return []string{
@@ -37,7 +37,7 @@ type LoadBalancer struct {
 	Class        string   `json:"Class"`
 	IP           string   `json:"IP"`
 	SourceRanges []string `json:"SourceRanges"`
-	// DualStack is true if ipFamilyPolicy is PreferDualStack or RequireDualStack. RequireDualStack is true only for the latter.
+	// DualStack is true if ipFamilyPolicy is "PreferDualStack" or "RequireDualStack". The next field is true only for "RequireDualStack".
 	DualStack        bool              `json:"DualStack"`
 	RequireDualStack bool              `json:"RequireDualStack"`
 	Labels           map[string]string `json:"Labels"`
@@ -113,9 +113,10 @@ func fromLoadBalancer(in *corev1.Service) *LoadBalancer {
 	return out
 }
 
-// otherStatusWriter returns the last field manager other than headgate that wrote to the status, or "". It looks at the whole status, in
-// order to also find a controller that has only removed addresses. managedFields does not list such a controller for the addresses, but
-// usually lists it for a condition that it has written.
+// otherStatusWriter returns the last field manager other than headgate that wrote to the status, or "".
+//
+// It looks at the whole status, and not only at the addresses. A controller that has only removed addresses owns no address field in
+// managedFields. But it usually owns a condition that it has written, and is found that way.
 func otherStatusWriter(managers []metav1.ManagedFieldsEntry) string {
 	var last metav1.ManagedFieldsEntry
 	for _, m := range managers {

@@ -51,8 +51,7 @@ const IngressNginx = "ingress-nginx"
 // Products lists all known products. The watches, the RBAC roles, the manifest parser and the reference page are derived from it.
 func Products() []Product { return append(ingressControllers(), gatewayControllers()...) }
 
-// ingressControllers lists the products that are mainly configured by annotations. A field restricts is a function that tests an object's
-// spec; hasFieldsOtherThan and mentions below build such functions.
+// ingressControllers lists the products that are mainly configured by annotations.
 func ingressControllers() []Product {
 	words := strings.Fields
 	haproxyIngress := words(
@@ -79,6 +78,7 @@ func ingressControllers() []Product {
 		Annotations:        words("policies basic-auth-secret jwt-key app-protect-enable"),
 		SnippetAnnotations: words("location-snippets server-snippets"),
 		Filters: []PolicyKind{
+			// Such a Policy restricts access if its spec has any field besides these three.
 			{APIVersion: "k8s.nginx.org/v1", Kind: KindNginxPolicy, Resource: "policies", restricts: hasFieldsOtherThan("cache cors rateLimit")},
 		},
 	}, {
@@ -124,7 +124,8 @@ func gatewayControllers() []Product {
 	}
 	alwaysRestricts := func(map[string]any) bool { return true }
 	neverRestricts := func(map[string]any) bool { return false }
-	// mentions returns a function that reports whether any of the words occurs anywhere in a spec.
+	// mentions returns a function that reports whether any of the words occurs anywhere in a spec. hasFieldsOtherThan returns one that reports
+	// whether a spec has a field besides the listed ones. In both cases, true means that the object may restrict access.
 	mentionsEnvoyAccessFilter := mentions(
 		"rbac ext_authz ext_proc _auth jwt oauth lua wasm golang dynamic_module client_certificate direct_response")
 	mentionsGlooAccessOption := mentions("extauth extproc jwt rbac waf")

@@ -64,8 +64,8 @@ func (b *build) withoutFiles(files map[string]bool) *build {
 // buildDeployment builds one deployment. If that fails, the result has the reason, and the objects without any patches.
 func (f *Files) buildDeployment(d deployment) *build {
 	b := &build{deployment: d, files: map[string]bool{}}
-	// If the folder is not in the input, there is nothing to build, and usually a note (the level Alike) is enough. But if the deployment has
-	// patches or components, they might change objects that are in the input. The finding is then a warning (the level Different).
+	// If the folder is not in the input, there is nothing to build, and the report gets a note (the level Alike). The note becomes a warning
+	// (the level Different) if the deployment has patches or components, because they might change objects that are in the input.
 	if d.Folder == "" {
 		level := report.Alike
 		if len(d.Additions.Patches)+len(d.Additions.Components) > 0 {
@@ -75,18 +75,17 @@ func (f *Files) buildDeployment(d deployment) *build {
 			"it deploys the folder %s, which is not in the input; add that folder if it has routes or policies", d.Path)
 		return b
 	}
-	// The stager copies the files into an in-memory file system, and runs Kustomize there. While copying, it lists the folders in s.folders,
-	// and the unpatched objects in s.inputs. It embeds b, so its methods write their results to b.objects and b.failure.
+	// The stager copies the files into an in-memory file system, and runs Kustomize there. It embeds b, so its methods write their results to
+	// b.objects and b.failure.
 	s := &stager{Files: f, build: b, memory: filesys.MakeFsInMemory(), kinds: map[string]bool{}}
 	if d.Failure != "" { // the Flux Kustomization or Argo CD Application itself could not be read
 		b.failedFile = d.Origin
 		b.failure = d.Failure
 	}
-	top := s.copyFolder(d.Folder, nil) // also copies the folders that it references; the top folder has no parent
-	// Argo CD deploys a plain folder without running Kustomize. A folder is plain if it has no kustomization, and if it is the only folder
-	// that was copied, which means that no subfolder has one either. copyFolder marks a missing kustomization by setting kustomizationPath to
-	// the folder itself.
-	lacksKustomization := top.kustomizationPath == top.sourceDir
+	top := s.copyFolder(d.Folder, nil)                           // also copies the folders that it references; the top folder has no parent
+	lacksKustomization := top.kustomizationPath == top.sourceDir // That is how copyFolder marks a folder without a kustomization.
+	// Argo CD deploys a plain folder without running Kustomize. A folder is plain if neither it nor a subfolder has a kustomization. A
+	// subfolder with one would have been copied too, and so would be in s.folders.
 	isPlainFolder := d.By == byArgo && lacksKustomization && len(s.folders) == 1
 	if b.failure == "" && !isPlainFolder {
 		if err := s.runKustomize(top); err != nil {
@@ -98,7 +97,7 @@ func (f *Files) buildDeployment(d deployment) *build {
 			b.failure)
 	}
 	if b.failure != "" || isPlainFolder {
-		// Kustomize has not produced anything, so use the objects as they are written, without the generated ones.
+		// Kustomize has not produced anything. Use the objects as they are written (s.inputs), without the generated ones.
 		b.objects = slices.DeleteFunc(s.inputs, func(o object) bool { return o.generator != "" })
 	}
 	return b
@@ -181,9 +180,9 @@ var (
 	// failedFolder matches the name of an in-memory folder in a Kustomize error. The stager names these folders by their index, so "path
 	// '/k2': " means stager.folders[2]. The last match in an error is the innermost folder.
 	failedFolder = regexp.MustCompile(`path '/k(\d+)': `)
-	// quotedContent matches the part of a Kustomize error that quotes file contents, which withoutContent removes. It also matches text such
-	// as `unknown field "patchs"`, but only to protect it: withoutContent keeps that match. Otherwise the quotes around the field's name would
-	// count as the start of file contents.
+	// quotedContent matches the file contents in an error of Kustomize, so that withoutContent can remove them. A quote normally marks the
+	// start of such contents. The text `unknown field "patchs"` is an exception: the first alternative matches it separately, and
+	// withoutContent keeps that match.
 	quotedContent = regexp.MustCompile(`(?s)` +
 		`unknown field \\*"\w+\\*"|` + // the quotes may be escaped
 		"[\n`{\"].*|" + // everything from the first line break, backtick, brace or quote

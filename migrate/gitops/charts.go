@@ -62,15 +62,14 @@ func (r release) manifest(read func(file string) []byte) framework.Map {
 	return framework.Map{"apiVersion": "helm.toolkit.fluxcd.io/v2", "kind": "HelmRelease", "metadata": metadata, "spec": spec}
 }
 
-// AddUnreferencedValues reads Helm values files that no object references, such as traefik/values.yaml. They matter because they may
-// configure access control for all routes. Users pass such files to Helm by hand, or the files belong to a wrapper chart: a chart of their
-// own that has the product's chart as a dependency.
+// AddUnreferencedValues reads Helm values files that no object references, such as a traefik/values.yaml that users pass to Helm by hand.
+// Such a file matters because it may configure access control for all routes.
 //
 // For each product (a gateway such as Traefik or Kong), the function finds the files by their names, and adds one HelmRelease with their
-// values to the input. It does not guess if the real values can be known (in.Installs): if the input is a whole cluster, or already has a
-// workload or a release of the product.
+// values to the input.
 func (f *Files) AddUnreferencedValues(in *framework.Input, products []framework.Product) {
 	for _, p := range products {
+		// in.Installs is true if the input is a whole cluster, or has a workload or a release of the product. No guess is needed then.
 		if len(p.Charts) == 0 || in.Installs(p) {
 			continue
 		}
@@ -109,8 +108,10 @@ func (f *Files) AddUnreferencedValues(in *framework.Input, products []framework.
 			if err := yaml.Unmarshal(text, &values); err != nil {
 				return text
 			}
-			// A wrapper chart nests the values under the name of the product's chart, as in "kong: {…}". Return only that part, as JSON. For an
-			// empty file (values is nil), the same code returns {}, because empty text would count as unreadable.
+			// The file may belong to a wrapper chart, which has the product's chart as a dependency. It then nests the values under that chart's
+			// name, as in "kong: {…}". Return only that part, as JSON.
+			//
+			// For an empty file, values is nil, and the same code returns {}. Returning the empty text would count as an unreadable file.
 			if values[chartName] != nil || values == nil {
 				return []byte(report.CompactJSON(framework.ToMap(values[chartName])))
 			}

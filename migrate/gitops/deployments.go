@@ -108,9 +108,9 @@ func (f *Files) fluxDeployment(d Document) []deployment {
 	for _, p := range spec.PatchesJSON6902 {
 		out.Additions.Patches = append(out.Additions.Patches, types.Patch{Patch: string(p.Patch), Target: p.Target})
 	}
-	// A patch in this Flux Kustomization may contain a variable, such as ${DOMAIN}, that is defined in the same object's postBuild. When the
-	// file was read, that value was not known yet, so the variable was replaced by a placeholder (a made-up value). Put ${DOMAIN} back into
-	// the patch. The substitution after the build then gives it the right value.
+	// A patch in this Flux Kustomization may use a variable, such as ${DOMAIN}, that the same object defines in postBuild. That value was not
+	// known when the file was read, so ${DOMAIN} was replaced by a placeholder (a made-up value). Undo that in the patches, so that the
+	// substitution after the build can fill in the real value.
 	for i, p := range out.Additions.Patches {
 		out.Additions.Patches[i].Patch = f.variablesForPlaceholders().Replace(p.Patch)
 	}
@@ -225,17 +225,17 @@ func (f *Files) buildUnreferenced(folders []string, managedFiles map[string]bool
 	return builds
 }
 
-// kustomizationFolders returns the folders that have a kustomization, in the order in which buildUnreferenced should try them. First come
-// those that no other kustomization references, such as overlays, because their builds also cover their bases. Then come all folders, for
-// those that no build has reached, for example because they reference each other in a cycle.
+// kustomizationFolders returns the folders that have a kustomization, in the order in which buildUnreferenced should try them:
+//  1. The folders that no other kustomization references, such as overlays. Their builds also cover their bases.
+//  2. All folders again, in case no build has reached one of them. That happens if folders reference each other in a cycle.
 func (f *Files) kustomizationFolders() []string {
 	var folders []string
 	referenced := map[string]bool{}
 	seen := map[string]bool{}
 	for _, file := range f.addedFiles { // the files that the user has added
 		folder := path.Dir(file)
-		// Kustomize also accepts a file that is called just "Kustomization". Such a file has no extension, and so is never in addedFiles. It is
-		// found through its neighbours: for any other file, try that name in the same folder.
+		// Kustomize also accepts a file that is called just "Kustomization". Such a file has no extension, and so is never in addedFiles. Look
+		// for it in the folder of every added file that is not a kustomization itself.
 		if !isKustomization(file) {
 			file = path.Join(folder, "Kustomization")
 		}

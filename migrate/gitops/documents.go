@@ -46,7 +46,8 @@ func (n *notes) add(level report.Level, subject, format string, args ...any) {
 // recordUnreadablePolicy records the text of a document that could not be read, if its kind is a policy that may restrict access. The
 // migration cannot tell which routes such a policy protects, so it makes every route that the text mentions fail closed.
 func (n *notes) recordUnreadablePolicy(kind, origin, text string) {
-	// ForeignKind recognizes the policies of other gateway products. A BackendTrafficPolicy only tunes traffic, and so cannot restrict access.
+	// ForeignKind recognizes the policies of other gateway products. Of those, Envoy Gateway's BackendTrafficPolicy only tunes traffic, and so
+	// cannot restrict access.
 	const unknownAPIVersion = ""
 	if _, isPolicy := snapshot.ForeignKind(unknownAPIVersion, kind); isPolicy && kind != "BackendTrafficPolicy" {
 		n.merge(notes{unreadablePolicies: map[string]string{origin: text}})
@@ -199,7 +200,7 @@ func (f *Files) reportIfMisspelt(d Document, collector *notes) bool {
 	fewestTypos := maxTypos + 1
 	for _, k := range kinds {
 		typos := spelling.Distance(strings.ToLower(d.Kind), strings.ToLower(k.Kind)) + spelling.Distance(group, k.Group)
-		// A kind for UDP is not a typo of its twin for TCP, although the names differ in only two letters, as UDPIngress and TCPIngress do.
+		// UDPIngress is not a typo of TCPIngress, although the two names differ in only two letters.
 		onlyOneIsUDP := strings.Contains(d.Kind, "UDP") != strings.Contains(k.Kind, "UDP")
 		otherProtocol := onlyOneIsUDP && typos == maxTypos
 		groupOrKindIsRight := k.Group == group || strings.EqualFold(k.Kind, d.Kind) // if both differ, it is probably an unrelated kind

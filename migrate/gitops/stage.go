@@ -41,8 +41,8 @@ var pathLike = regexp.MustCompile(`[\w.][\w./-]*`)
 // If the build fails, the routes of its objects "fail closed": the migration makes them reject all requests, because a patch that could
 // not be applied might have restricted access.
 type stager struct {
-	*Files // the input files; load reads one, and kustomizationIn returns the path of a folder's kustomization, or ""
-	*build // how the folder is deployed (By, Additions, Resources), and the result (files, notes, failure)
+	*Files // the input files
+	*build // says how the folder is deployed, and receives the result
 	memory filesys.FileSystem
 	// folders are the copies, in the order of their numbers.
 	folders   []*stagedFolder
@@ -85,7 +85,7 @@ func (s *stager) readFile(file string) ([]byte, bool) {
 		return nil, false
 	}
 	s.files[file] = true
-	if s.By != byFlux {
+	if s.By != byFlux { // s.By is the tool that deploys the folder.
 		content = s.substitute(content, nil) // nil: there are no values from a Flux Kustomization
 	}
 	return content, true
@@ -132,17 +132,16 @@ func (s *stager) copyFolder(folder string, parent *stagedFolder) *stagedFolder {
 	staged := &stagedFolder{sourceDir: folder, kustomizationPath: cmp.Or(s.kustomizationIn(folder), folder), parent: parent}
 	staged.name = "k" + strconv.Itoa(len(s.folders))
 	s.folders = append(s.folders, staged)
-	// Stop if this folder is one of its own ancestors, or if the build has too many folders. The deployed folder has no parent, and needs
-	// neither test.
+	// Stop if this folder is one of its own ancestors, or if the build has too many folders.
 	for above := parent; above != nil; above = above.parent {
 		if above.sourceDir == folder || len(s.folders) > maxFolders {
 			s.fail(parent.kustomizationPath, "it includes itself, or more than %d folders", maxFolders)
 			return staged
 		}
 	}
-	k, fileRole := s.readKustomization(staged) // fileRole says whether the files in k.Resources must be valid manifests
+	k, fileRole := s.readKustomization(staged)
 	if parent == nil {
-		mergeAdditions(k, s.Additions) // the settings from Flux or Argo CD
+		mergeAdditions(k, s.Additions) // Flux or Argo CD adds its own settings, such as patches, to the top folder.
 	}
 	staged.namespace = k.Namespace
 	if parent != nil && parent.namespace != "" {
@@ -176,8 +175,8 @@ func (s *stager) copyComponents(staged *stagedFolder, k *types.Kustomization) {
 // readKustomization parses the kustomization of a folder. If it is missing or unparsable, it makes up a kustomization that lists the
 // folder's files.
 //
-// The returned role is listedAsResource if the user has listed the resources, which must then be valid manifests. It is foundInFolder for a
-// made-up list, whose files may contain anything.
+// The returned role says whether the files in the field Resources must be valid manifests. They must if the user has listed them
+// (listedAsResource). The files of a made-up list may contain anything (foundInFolder).
 func (s *stager) readKustomization(staged *stagedFolder) (*types.Kustomization, role) {
 	hasKustomization := staged.kustomizationPath != staged.sourceDir
 	if !hasKustomization {

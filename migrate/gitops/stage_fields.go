@@ -82,8 +82,8 @@ func (s *stager) copyPatches(staged *stagedFolder, k *types.Kustomization) {
 			text = s.readRequiredFile(staged, p.Path)
 			p.Path = s.write(staged, text)
 		}
-		// A patch with a target selector may match nothing, so it is always kept. A patch without one makes Kustomize fail if the patched object
-		// does not exist, so it may have to be dropped.
+		// A patch with a target selector is allowed to match nothing, so it is always kept. A patch without a selector makes Kustomize fail if
+		// the patched object does not exist. Such a patch is dropped if its object is missing.
 		if p.Target != nil || !s.patchesMissingObject(staged, text) {
 			patches = append(patches, p)
 		}
@@ -128,8 +128,9 @@ func isInline(entry string) bool {
 func (s *stager) patchesMissingObject(staged *stagedFolder, patch []byte) bool {
 	// Split parses the YAML documents. It needs a file name only for errors, which are ignored because Kustomize reports them later.
 	targets, _ := manifests.Split("", patch)
-	// Assume that the patched objects are missing only if two things hold: some resources were left out, such as those of a chart, and the
-	// build has no object of any patched kind. In every other case, keep the patch.
+	// Drop the patch only if both of these hold:
+	//   - Some resources were left out, such as those of a chart.
+	//   - The build has no object of any kind that the patch changes.
 	buildHasKind := func(o manifests.Raw) bool { return s.kinds[o.Kind] }
 	if !s.hasMissingResources || len(targets) == 0 || slices.ContainsFunc(targets, buildHasKind) {
 		return false

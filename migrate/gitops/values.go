@@ -64,11 +64,12 @@ func inlineValues(spec framework.Map, refsKey, valuesKey string, find func(ref a
 		}
 	}
 	inlineText := report.CompactJSON(spec[valuesKey]) // the inline values as JSON text, which is "null" if there are none
-	// Argo CD has two fields for inline values: the mapping valuesObject, which is valuesKey here, and the YAML string "values".
+	// Argo CD accepts inline values in two fields: the mapping valuesObject (valuesKey), and the YAML string "values". Use the string if the
+	// mapping is missing.
 	if text, isString := spec["values"].(string); isString && spec[valuesKey] == nil {
 		inlineText = text
 	}
-	// merge returns false both for malformed inline values and if there are none. In the first case, leave the release as it is.
+	// Store the result, unless the inline values are malformed. merge also returns false if there are no inline values, which is fine.
 	inlineMerged := merge([]byte(inlineText))
 	noInlineValues := inlineText == "null" || inlineText == ""
 	if inlineMerged || noInlineValues {

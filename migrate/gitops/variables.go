@@ -33,17 +33,17 @@ func (f *Files) placeholderFor(name string) string {
 	if name[0] <= '9' { // The name starts with a digit, as in ${1}. Letters and "_" come after '9' in ASCII.
 		return ""
 	}
-	// Without Flux, the variable may belong to a shell or to nginx. In that case, only upper-case names get a placeholder,
-	// and the option KeepVariables turns placeholders off completely.
-	mayBeForeign := f.KeepVariables || name != strings.ToUpper(name)
-	if mayBeForeign && !f.usesFlux {
+	// Flux substitutes every variable. Without Flux, ${name} may belong to a shell or to nginx, and must stay as it is. That is assumed for a
+	// name with lower-case letters, and for all names if the option KeepVariables is set.
+	mayBelongToOtherProgram := f.KeepVariables || name != strings.ToUpper(name)
+	if mayBelongToOtherProgram && !f.usesFlux {
 		return ""
 	}
 	for f.placeholders[name] == "" {
 		text := formatPlaceholder(name, f.nextPlaceholder)
 		f.nextPlaceholder++
-		// The placeholder must not occur in any file, or that text would be turned into the variable too. If it does, try the next number. Only
-		// addresses and ports need the check, because nobody writes a name such as xvar0001x.
+		// The output turns every occurrence of a placeholder back into its variable. So skip a placeholder that an input file happens to contain,
+		// and try the next number. Only addresses and ports need that check, because nobody writes a name such as xvar0001x.
 		containsText := func(file string) bool { return bytes.Contains(f.content[file], []byte(text)) }
 		if strings.HasPrefix(text, "xvar") || !slices.ContainsFunc(f.addedFiles, containsText) {
 			f.placeholders[name] = text
@@ -89,9 +89,9 @@ func (f *Files) substitute(content []byte, deploymentValues map[string]string) [
 				return []byte(strings.ReplaceAll(value, "\n", " "))
 			}
 		}
-		// The variable has no known value.
+		// The variable has no known value. Ask for a placeholder even if there is a default, because "" shows that this is no variable at all.
 		switch text := f.placeholderFor(name); {
-		case text == "": // not a variable
+		case text == "":
 			return whole
 		case hasDefault:
 			return f.substitute(defaultValue, deploymentValues)

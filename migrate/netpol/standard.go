@@ -162,9 +162,9 @@ func (p *Policies) evaluate(namespace string, target targetPods) verdict {
 	return result
 }
 
-// evaluateHost decides whether one edge host may connect. It may connect in two cases:
+// evaluateHost decides whether one edge host may connect. Either of these conditions is enough:
 //   - Some policy selects the pods and allows the host (someAllows).
-//   - No policy isolates the pods from the host. A policy does so if it selects the pods, but does not allow the host (someIsolates).
+//   - No policy isolates the pods (not someIsolates). A policy isolates them if it selects them, but does not allow the host.
 //
 // suspects names the policies that isolate the pods, or that might.
 func (p *Policies) evaluateHost(namespace string, target targetPods, edge netip.Addr) (mayConnect tristate, suspects []string) {
@@ -176,8 +176,7 @@ func (p *Policies) evaluateHost(namespace string, target targetPods, edge netip.
 		selectsPods := target.selectedBy(&policy.Spec.PodSelector)
 		allowsHost := rulesAdmit(policy.Spec.Ingress, edge, target)
 		someAllows = someAllows.or(selectsPods.and(allowsHost))
-		// Does this policy isolate the pods from the host? Not if it certainly allows the host. In that case it does no harm, even if it is
-		// unknown whether it selects the pods.
+		// A policy that certainly allows the host cannot block it, even if it is unknown whether the policy selects the pods.
 		if selectsPods != no && allowsHost != yes {
 			someIsolates = someIsolates.or(selectsPods)
 			suspects = append(suspects, policy.Name)

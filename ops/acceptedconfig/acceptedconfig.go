@@ -62,8 +62,8 @@ func (l Loader) ForStart(need config.SourceRequirement) (c config.Config, fileEr
 		}
 		return c, nil, nil
 	}
-	// The host has no accepted configuration, or one that is invalid or names no source. Try the file, and then the accepted copy again, this
-	// time with need, the caller's own requirement. A unit that needs no source may still be able to use one of them.
+	// The host has no accepted configuration, or one that is invalid or names no source. Try the file first, and then the accepted copy. Both
+	// are now loaded with the caller's requirement (need). So a unit that needs no source can still start from a configuration without one.
 	c, fileErr = l.Load(need)
 	if fileErr == nil {
 		return c, nil, nil
@@ -126,9 +126,11 @@ func (l Loader) ForClient() (c config.Config, fileErr, err error) {
 		return c, nil, fileErr // Without these folders, the running process cannot be found.
 	}
 	c = config.Default()
-	// Load the accepted copy directly, because LastAccepted would refuse it for root. That precaution is not needed here, because these
-	// commands run no program from the configuration. AsOwner reads the copy with the permissions of stateDir's owner. Its error is ignored,
-	// because the two folders are enough to find the process.
+	// For root, LastAccepted refuses a copy that another user could have written, because a configuration names programs to run. These
+	// commands run no such program, so load the copy directly.
+	//
+	// AsOwner reads the copy with the permissions of stateDir's owner. Its error is ignored, because the two folders are enough to find the
+	// process.
 	_ = account.AsOwner(func() error {
 		overrides, _ := l.Overrides() // If this failed, SalvageFolders would have returned "".
 		accepted, err := config.DetectHost().Load(assemble.AcceptedConfigFile(stateDir), overrides, config.SourceOptional)

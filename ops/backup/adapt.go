@@ -53,8 +53,8 @@ func newAdapter(host Host, archive *Archive, c config.Config, opts Options) (*ho
 		result.member = opts.Name
 		result.fromPartner = opts.Name != archive.Member
 	case host.Hostname != archive.Hostname:
-		// No flag is given, and the hostname is new, so it becomes the member name. If the backup is of the member edge1, a host called edge2 is
-		// its partner. A host called edge1 replaces it: the old host had another hostname, and was edge1 only through gossip.host.
+		// No flag is given, and the hostname is new, so it becomes the member name. For example, the backup is of the member edge1, whose
+		// hostname was vm7. A host called edge1 then replaces that member, and a host called edge2 is its partner.
 		result.member = host.Hostname
 		result.fromPartner = host.Hostname != archive.Member
 	case c.Gossip.Host != "" && !sharesAddress:
@@ -148,7 +148,8 @@ func (adapter *hostAdapter) valueFor(key, value string) string {
 		return adapter.interfaceFor(key, value)
 	case localAddressKey.MatchString(key):
 		adapted := adapter.addressFor(key, value)
-		// Two members must not share a router ID. If the ID is still the partner's, clear it, so that it is derived from this host's address.
+		// Two members must not share a router ID. If addressFor has left the partner's ID unchanged, clear it. The ID is then derived from this
+		// host's address.
 		if key == "bgp.routerID" && adapter.fromPartner && adapted == value {
 			return ""
 		}

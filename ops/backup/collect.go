@@ -75,12 +75,6 @@ func (h Host) Collect(s Subject) (*Archive, error) {
 }
 
 // collector gathers the entries of an archive. It goes on after an error, so that one run reports all of them.
-//
-// An entry's Kind says how it is restored:
-//   - A File is written with its content, and a Folder is created.
-//   - A SystemFile, such as the bundle of CAs, is written only if the distribution has not provided it.
-//   - A Parent is a folder above other entries, such as /etc. Only its owner and mode are saved.
-//   - A Log is created empty if it is missing.
 type collector struct {
 	tree         tree        // opens files without following an unprivileged user's symbolic links
 	state        stateFolder // knows which files in stateDir to leave out
@@ -178,8 +172,9 @@ func (c *collector) addIfExists(path string) bool { return c.addAtDepth(path, 0)
 // addAtDepth is the recursive part of addIfExists. It returns false only for a missing path. Any other problem is recorded as a warning
 // or an error, and the result is true.
 func (c *collector) addAtDepth(path string, depth int) bool {
-	addedWithContent := c.hasEntry(path) && c.entries[path].Kind != Parent // a Parent entry lacks the folder's content
-	if addedWithContent || isKernelPath(path) {                            // Kernel paths, such as /dev/stdout, need no backup.
+	// An entry of the kind Parent has only a folder's owner and mode, so its content must still be added.
+	addedWithContent := c.hasEntry(path) && c.entries[path].Kind != Parent
+	if addedWithContent || isKernelPath(path) { // Kernel paths, such as /dev/stdout, need no backup.
 		return true
 	}
 	if !utf8.ValidString(path) { // the archive lists its files in JSON, which cannot hold such a name
@@ -241,7 +236,7 @@ func (c *collector) read(path string) (e Entry, names []string, err error) {
 		return e, names, err
 	}
 	if isDistributionPath(path) {
-		e.Kind = SystemFile
+		e.Kind = SystemFile // A restore writes such a file, for example the bundle of CAs, only if the distribution has not provided it.
 	}
 	e.Content, err = readContent(file, MaxBytes-c.totalBytes)
 	e.SHA256 = checksum(e.Content)
@@ -279,7 +274,7 @@ func isDistributionPath(path string) bool {
 	return isBelow(path, "/usr", "/bin", "/sbin", "/lib", "/lib64", "/etc/ssl/certs", "/etc/pki") && !isBelow(path, "/usr/local")
 }
 
-// addEmpty adds a file or folder with its owner and mode, but without content.
+// addEmpty adds a file or folder with its owner and mode, but without content. kind is Log for a file, and Parent for a folder.
 func (c *collector) addEmpty(path string, kind Kind) error {
 	file, err := c.open(path)
 	if err != nil {

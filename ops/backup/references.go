@@ -23,14 +23,10 @@ import (
 )
 
 // This file adds the files to a backup that headgate.yaml references only indirectly, for example through a kubeconfig, a hook's command
-// line or an nginx directive. Some paths are not archived, but recorded as requirements, which the administrator must install on a restored
-// host. The parameter neededBy names the setting or file that references a path, for use in messages.
-//
-// c.addIfExists and c.addOrWarn read a file, and store it in c.entries under its path. The functions here do not read a file again, but
-// take its content from c.entries. For example, the caller has added the kubeconfig itself before addKubeconfigFiles looks into it. A file
-// that was not added has empty content there.
+// line or an nginx directive.
 
-// addCommand adds a program, and those of its arguments that are files, such as the script in [/usr/bin/python3, /opt/hook.py].
+// addCommand adds a program, and those of its arguments that are files, such as the script in [/usr/bin/python3, /opt/hook.py]. Here and
+// below, neededBy names the setting or file that references the path, for use in messages.
 func (c *collector) addCommand(program string, args []string, neededBy string) {
 	c.addProgram(program, neededBy)
 	for _, arg := range args {
@@ -48,7 +44,7 @@ func (c *collector) addCommand(program string, args []string, neededBy string) {
 }
 
 // addProgram archives a script, or a binary that the administrator has installed. A binary from the distribution and a script's interpreter
-// are recorded as requirements instead, because they must be installed from their packages.
+// are not archived. They are recorded as requirements, which the administrator must install from packages on a restored host.
 func (c *collector) addProgram(path, neededBy string) {
 	if !filepath.IsAbs(path) {
 		c.addRequirement(path, neededBy)
@@ -56,7 +52,7 @@ func (c *collector) addProgram(path, neededBy string) {
 	}
 	path = filepath.Clean(path)
 	c.addOrWarn(path, neededBy)
-	e := c.entries[path]
+	e := c.entries[path] // addOrWarn has read the file into c.entries. If that has failed, e is empty.
 	firstLine, _, _ := bytes.Cut(e.Content, []byte("\n"))
 	shebang, isScript := bytes.CutPrefix(firstLine, []byte("#!"))
 	switch {
@@ -88,7 +84,8 @@ func (c *collector) requireSearchPath(searchPath, neededBy string) {
 	}
 }
 
-// addKubeconfigFiles adds the CA, the credentials and the credential plugin of the kubeconfig's current context.
+// addKubeconfigFiles adds the CA, the credentials and the credential plugin of the kubeconfig's current context. The caller has already
+// added the kubeconfig itself, so its content is in c.entries.
 func (c *collector) addKubeconfigFiles(path string) {
 	path = fromWorkingDirectory(path)
 	text, _ := textfile.Decode(c.entries[path].Content) // Invalid text is reported when it fails to load below.
@@ -205,8 +202,8 @@ func (c *collector) addPathOfDirective(d nginxsyntax.Directive, neededBy string)
 	}
 }
 
-// addWorkingFolder adds a folder in which nginx keeps temporary data. An entry of the kind Parent saves the folder's owner and mode, but
-// not its content. If the folder cannot be added, the administrator must create it.
+// addWorkingFolder adds a folder in which nginx keeps temporary data. The folder gets the kind Parent, for which the backup saves the owner
+// and the mode, but no content. If the folder cannot be added, the administrator must create it.
 func (c *collector) addWorkingFolder(path, neededBy string) {
 	if c.hasEntry(path) || path == "/" || isKernelPath(path) {
 		return
@@ -247,7 +244,7 @@ func (c *collector) directiveFilesInUse(settings config.Config) map[string][]byt
 
 // pluginsInUse returns the daemon's copies of the plugins, by the path of the original. It returns nil if they cannot be read.
 func (c *collector) pluginsInUse(settings config.Config) map[string][]byte {
-	copies, _, err := c.read(filepath.Join(settings.StateDir, pluginCopies))
+	copies, _, err := c.read(filepath.Join(settings.StateDir, pluginCopies)) // plugins.json, with the last good version of each plugin
 	if err != nil {
 		return nil
 	}

@@ -33,9 +33,8 @@ func defaultWorkerUsers() []string { return []string{"www-data", "nginx", "nobod
 
 // LookupWorkerAccount returns the account of nginx's workers: proxy.user if it is set, or else the distribution's user for nginx.
 //
-// In the mode Managed, the daemon starts nginx. In the mode External, systemd does. Only an nginx that starts as root can switch users, so
-// if the daemon is not root, the result is normally the zero value. The exception is an external proxy with an explicit proxy.user, because
-// that nginx does not inherit the daemon's user.
+// Only an nginx that starts as root can switch users. In the mode Managed, the daemon starts nginx, so the result is the zero value unless
+// the daemon is root. In the mode External, systemd starts nginx. There, an explicit proxy.user applies even if the daemon is not root.
 func LookupWorkerAccount(c config.Config) (Account, error) {
 	isRoot := os.Geteuid() == 0
 	isExternalWithUser := c.Proxy.Mode != config.Managed && c.Proxy.User != ""
@@ -87,7 +86,7 @@ func MakeFolders(c config.Config, p Paths, worker Account) error {
 		{key: "runtimeDir", path: p.Temp, mode: 0o700, ownedByWorker: true},
 	}
 	if c.Proxy.Mode == config.External {
-		// nginx buffers request bodies in this folder. For a managed proxy, Prepare creates it by calling PlaceBodies.
+		// nginx buffers request bodies in this folder. In the mode Managed, Prepare creates the folder later.
 		folders = append(folders, folderSpec{key: "stateDir", path: p.Bodies, mode: 0o750, ownedByWorker: true})
 	}
 	for _, f := range folders {

@@ -135,7 +135,7 @@ func Held(r lossguard.Report) *admin.Held {
 		Since:         r.Since,
 		Until:         r.Until,
 		Why:           r.Why,
-		SourceIgnored: r.Withheld,             // true if the guard has passed on nothing at all since the daemon started
+		SourceIgnored: r.Withheld,             // true if the guard has held back every snapshot since the daemon started
 		Before:        admin.Amount(r.Before), // the numbers of objects before and after the deletions
 		Now:           admin.Amount(r.Now),
 	}
@@ -172,8 +172,8 @@ func proxyStatus(mode string, reports Reports) admin.Proxy {
 	if reports.Process.Err != nil {
 		out.Error = reports.Process.Err.Error() // the process error is more specific than a connection error
 	} else if reports.MasterEnded && out.Reachable {
-		// The workers have outlived their master process. If a reachable proxy has an Error, the status reports that nginx has lost its master
-		// process, and appends the Error. So "a new one" means a new master.
+		// The workers still respond, but their master process has exited. The status shows this text after its own message that nginx has lost
+		// its master process. So "a new one" means a new master.
 		out.Error = "headgate is starting a new one"
 	}
 	for _, w := range reported.Workers {

@@ -81,19 +81,20 @@ type State struct {
 	FailedCA string    `json:"failedAt,omitempty"`
 	RetryAt  time.Time `json:"retryAt,omitzero"`
 
-	// Add new fields only at the end. Release 0.3 drops the fields below, so an old and a new host can hold two forms of one state:
+	// Add new fields only at the end, so that hosts with different releases converge. For example, release 0.3 drops the fields below. An old
+	// and a new host can therefore hold two forms of one state:
 	//
 	//	old host: {"version":3,"writer":"edge1"}
 	//	new host: {"version":3,"writer":"edge1","failureLink":"https://ca.test/1"}
 	//
-	// The old host cannot store the long form, so the hosts converge only if the short form wins the byte comparison in compareStates.
-	// It does, because "}" is a higher byte than ",".
+	// compareStates breaks this tie by comparing the bytes. The short form must win, because the old host cannot store the long one. It does
+	// win, because the forms first differ at "}" and ",", and "}" is the higher byte.
 
 	// FailureLink is a link from the CA's error that only the administrator may see. Failure, which tenants read, leaves it out.
 	FailureLink string        `json:"failureLink,omitempty"`
 	FailedWith  Circumstances `json:"failedWith,omitzero"`
-	// EarliestRetry is when the CA's limits allow another order. If the user fixes DNS or a setting, the order is retried at this time,
-	// without waiting for RetryAt.
+	// EarliestRetry is when the CA's limits allow another order. A failed order normally waits until RetryAt. If the user fixes DNS or a
+	// setting, it waits only until EarliestRetry.
 	EarliestRetry time.Time `json:"earliestRetry,omitzero"`
 	// ValidationsFullAt is when the CA's token bucket for failed validations of this name will be full again.
 	ValidationsFullAt time.Time `json:"validationsFullAt,omitzero"`

@@ -25,7 +25,7 @@ func fromIngress(in *filter.Ingress) {
 	if _, present := in.RawAnnotation(secretAnnotation); !present { // An annotation with an invalid value counts as present.
 		return
 	}
-	config := annotations.Get[claim.ClientCertificates](in.Values) // filled in by the Parse functions in declareAnnotations
+	config := annotations.Get[claim.ClientCertificates](in.Values) // the parsed values of all auth-tls-* annotations
 	config.Verify = cmp.Or(config.Verify, model.VerifyAlways)
 	config.Depth = max(config.Depth, 1) // without the annotation, Depth is 0, and the default is 1
 	verificationOff := config.Verify == model.VerifyNothing
@@ -40,9 +40,9 @@ func fromIngress(in *filter.Ingress) {
 		return
 	}
 	in.IngressTLS.ClientCertificates = &config
-	// If an edit makes an Ingress invalid, its last good version stays in use, but only if both versions have the same AccessFingerprint. Add
-	// these settings to the fingerprint. Otherwise an edit that changes "optional" to "on", but has a mistake elsewhere, would leave the old
-	// version in use, which admits too many clients.
+	// Add these settings to the fingerprint of the Ingress's access control. After an invalid edit, the last good version stays in use only if
+	// the fingerprint is unchanged. Suppose that an edit changes "optional" to "on", but has a mistake elsewhere. The old version admits too
+	// many clients, and must not be used.
 	in.AccessFingerprint += fmt.Sprint(config.Verify, config.Depth)
 	in.Filters.Bytes += estimatedFilterBytes(&config)
 }

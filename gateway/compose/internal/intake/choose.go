@@ -45,7 +45,7 @@ func (st *Stage) chooseVersion(entry *core.Entry) []problem.Problem {
 		}
 		return slices.Concat(problems, st.closeProtectedPathsOfDraft(entry))
 	}
-	problems = append(problems, entry.Parsed.Problems...) // Copy them, because addOutcomeToErrors changes their messages.
+	problems = append(problems, entry.Parsed.Problems...) // append copies them, so addOutcomeToErrors cannot change the originals.
 	problems = append(problems, st.regexProblems(entry.Parsed)...)
 	st.pickServedVersion(entry, lastGood)
 	problems = append(problems, st.policies.Attach(entry)...) // applies the object's EdgePolicies
@@ -168,7 +168,7 @@ func (st *Stage) ChooseVersions() {
 		in.SetTrustedHeaders(entry, st.policies.TrustedHeaders(entry)) // the identity headers that the object sends to Services
 		// An object that exceeds its memory quota fails closed. chooseVersion has cleared entry.ClosedReason, so close such an object again.
 		entry.ReapplyQuota()
-		// An object that needs no memory is always within its quota, even if its previous version was closed or left out for its size.
+		// The entry may still have the quota verdict of its previous version. If it needs no memory at all, it is certainly within its quota.
 		needsNoMemory := entry.Size.WhenServed == 0
 		if needsNoMemory {
 			const withinQuota = fairshare.Served

@@ -13,25 +13,21 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// In this file, an entry is the state of one Ingress or route:
-//   - entry.Newest is its newest version.
-//   - entry.Served is the version in use, which may be the last good one.
-//   - entry.AccessFingerprint is a fingerprint of its access control, or "" if it has none.
-//
-// If a version has a FailClosedReason, all its paths fail closed, for example because its access control cannot be enforced.
-
-// enforceNewestProtection makes sure that serving an older version never exposes a path that the newest version protects. If a last
-// good version is served, the paths that only the newest version protects are added to it as closed paths, which reject all requests.
+// enforceNewestProtection makes sure that serving an older version of an Ingress or route never exposes a path that the newest version
+// protects. entry.Served is the version in use, which may be the last good one. The paths that only the newest version protects are added
+// to it as closed paths, which reject all requests.
 //
 // For example, an invalid edit adds /admin to an Ingress that requires a login. The last good version has no /admin, so a public "/"
 // of another Ingress would get those requests. Adding /admin as a closed path prevents that.
 func (st *Stage) enforceNewestProtection(entry *core.Entry) []problem.Problem {
 	newest := entry.Newest
-	entry.AccessFingerprint = cmp.Or(st.ChecksOfObject(newest), st.ChecksOfObject(entry.Served)) // ChecksOfObject returns a fingerprint.
+	// Record a fingerprint of the object's access control. If the newest version has none, take that of the served version.
+	entry.AccessFingerprint = cmp.Or(st.ChecksOfObject(newest), st.ChecksOfObject(entry.Served))
 	if entry.Served == newest {
 		// The newest version is served, so no older version can expose anything. One risk remains: an Ingress with access control may have a
 		// regex path that the proxy cannot compile, and that therefore protects nothing.
 		isIngress := !newest.DependsOnOtherObjects // Only Gateway API objects have this flag.
+		// A FailClosedReason closes all paths of the version, for example because its access control cannot be enforced.
 		hasAccessControl := newest.HasRequestChecks() || newest.FailClosedReason != ""
 		if isIngress && hasAccessControl {
 			entry.Served = st.withEarlierRegexPaths(newest)
@@ -47,14 +43,14 @@ func (st *Stage) enforceNewestProtection(entry *core.Entry) []problem.Problem {
 		return []problem.Problem{closedPathsProblem(entry.Parsed, "its paths")}
 	}
 	entry.AllowedClients = entry.AllowedClients.Intersect(newest.IPAllowList) // A client must be on both IP allow-lists.
-	served, closed := entry.Served.WithProtectionOf(newest)
+	served, closedPaths := entry.Served.WithProtectionOf(newest)
 	entry.Served = served
-	if closed == nil {
+	if closedPaths == nil {
 		return nil
 	}
-	affectedPaths := "path " + problem.Quote(closed[0].Value)
-	if len(closed) > 1 {
-		affectedPaths += fmt.Sprintf(" and %d more", len(closed)-1)
+	affectedPaths := "path " + problem.Quote(closedPaths[0].Value)
+	if len(closedPaths) > 1 {
+		affectedPaths += fmt.Sprintf(" and %d more", len(closedPaths)-1)
 	}
 	return []problem.Problem{closedPathsProblem(entry.Parsed, affectedPaths)}
 }
@@ -66,8 +62,8 @@ func closedPathsProblem(v *versions.Version, affectedPaths string) problem.Probl
 }
 
 // withEarlierRegexPaths returns the version to serve for v, a version that has access control. If the proxy cannot run one of v's regexes,
-// it is unknown which requests that regex should protect. The regex paths of the last version with valid regexes are then added to v as
-// closed paths.
+// it is unknown which requests that regex should protect. For example, an edit breaks "/admin/.*" into "/admin/(". The function then takes
+// the regex paths of the last version with valid regexes, here "/admin/.*", and adds them to v as closed paths.
 func (st *Stage) withEarlierRegexPaths(v *versions.Version) *versions.Version {
 	if st.RegexesAccepted(v) {
 		st.rememberRegexes(v.AsWritten()) // Store v, without its attached policies, as the last version with valid regexes.

@@ -10,19 +10,17 @@ import (
 
 // Read compares a snapshot of the cluster with the previous snapshot, object by object, and marks the changed objects as dirty. The
 // later stages of the build then redo only the work that depends on those objects.
-//
-// st.Inputs indexes the current objects, and keeps the previous snapshot in LastSnapshot. st.upstreams, st.certs, st.routing and
-// st.policies are other stages. snapshot.EachChange calls its callback with the old and the new version of each changed object. The new
-// version is nil after a deletion, and PutOrDelete then deletes the object from the index.
 func (st *Stage) Read(s *snapshot.Snapshot) {
-	inputs := &st.Inputs
+	inputs := &st.Inputs // indexes the current objects, and keeps the previous snapshot in LastSnapshot
 	for source, reader := range st.readers {
 		st.readClaims(source, reader, s)
 	}
+	// EachChange calls its callback with the old and the new version of each changed object. The new version is nil after a deletion, and
+	// PutOrDelete then deletes the object from the index. st.upstreams, st.certs, st.routing and st.policies are other stages of the build.
 	snapshot.EachChange(inputs.LastSnapshot.Services, s.Services, keyOfService, func(key snapshot.Key, old, service *snapshot.Service) {
 		collection.PutOrDelete(inputs.Services, key, service)
 		st.upstreams.UpdateService(key, service)
-		// headgate may create a helper Service to give a user's Service a NodePort. If the helper changes, mark the user's Service too.
+		// headgate may create a helper Service to give a user's Service, the "original", a NodePort. If a helper changes, mark its original too.
 		st.upstreams.MarkOriginals(old, service)
 		inputs.DirtyServices[key] = struct{}{}
 	})
@@ -82,8 +80,8 @@ func (st *Stage) replaceClaim(source string, key claim.Key, c *claim.Claim) {
 	if c != nil {
 		replacement = &core.Entry{Source: source, Parsed: versions.New(c)}
 		if old != nil {
-			// A later step, ChooseVersions, updates the lists OurObjects and ShadowedObjects only if it changes one of these two flags. So the new
-			// entry must start with the flags of the old one, which are what those lists currently show.
+			// Carry these two flags over, because they say whether the object is on the lists OurObjects and ShadowedObjects. A later step,
+			// ChooseVersions, updates those lists only when it changes a flag.
 			replacement.Ours = old.Ours         // meant for this gateway
 			replacement.Shadowed = old.Shadowed // still owned by another controller
 		}
