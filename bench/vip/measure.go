@@ -174,7 +174,7 @@ func (b *bench) measureEvents(t testing.TB, lab *viplab.Lab, c contender, result
 	if len(events) == 0 {
 		return
 	}
-	// keepalived has no status command here, so it needs the watcher to find out which host has the VIP.
+	// keepalived's AwaitSettled needs the watcher to find out which host has the VIP.
 	if k, ok := c.(*keepalived); ok {
 		k.addressWatcher = r.addressWatcher
 	}

@@ -82,8 +82,7 @@ func parseIn(namespace, name string, content []byte) *parseResult {
 func formatOrigin(name string, line int) string { return fmt.Sprintf("%s:%d", name, line) }
 
 // mergeWith combines the result with what was kept of the file's previous content, and returns what to serve. An invalid object keeps its
-// last good version.
-// An unchanged object keeps its pointer, because snapshots are compared by pointer.
+// last good version. An unchanged object keeps its pointer, because snapshots are compared by pointer.
 func (r *parseResult) mergeWith(before parsed) parsed {
 	if r.hasSyntaxError {
 		for i := range r.faults {

@@ -18,6 +18,7 @@ import (
 // withAppRoot implements the app-root annotation, which redirects "/" to another path. candidates are the host's paths in matching
 // order. The redirect of the oldest Ingress with the annotation is put first, unless "/" belongs to an older Ingress of another
 // namespace.
+//
 // With app-root: /shop, the AppRootRedirect of an Ingress is an extra path "/", whose filter redirects to /shop.
 func (ib *ingressBuild) withAppRoot(candidates []candidate) []candidate {
 	var winner *core.Entry

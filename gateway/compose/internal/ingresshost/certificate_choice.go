@@ -21,7 +21,8 @@ func (ib *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 	firstNewProblem := len(ib.Problems)
 	secretsBefore := len(ib.SeenSecrets)
 	configured, hasTLS := ib.configuredCertificate() // configured names the host's Secret, or is "" for the default certificate
-	if len(ib.entries) == 0 {                        // ib.entries lists the host's Ingresses, oldest first.
+	// ib.entries lists the host's Ingresses, oldest first.
+	if len(ib.entries) == 0 {
 		return configured, hasTLS
 	}
 	// The administrator can turn ACME on by default, without any annotation. That default applies only if the host has no other source of a

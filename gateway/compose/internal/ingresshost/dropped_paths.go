@@ -15,8 +15,8 @@ import (
 // Without such routes, the requests for a dropped path would fall through to a less specific path, which may lack its access control.
 //
 // The blocking routes need space too, so many dropped paths share one short "blocking prefix". For example, /api is still served, and
-// /api/orders and /api/ordinals are dropped. The longest served Prefix above a dropped path, here /api, is called its parent. With a
-// bytesAfterParent of 3, both paths are cut off three bytes after "/api/". So one route for /api/ord blocks both.
+// /api/orders and /api/ordinals are dropped. The longest served Prefix above a dropped path, here /api, is called its parent. If extraBytes
+// is 3, both paths are cut off three bytes after "/api/". So one route for /api/ord blocks both.
 //
 // A served path that is more specific than /api/ord still gets its requests.
 type droppedPaths struct {
@@ -83,7 +83,7 @@ func (d *droppedPaths) indexServedPrefixes() {
 }
 
 // prefixLengths returns the length of the blocking prefix for a path, and the length of the path's parent. For /api/orders, with /api
-// served and a bytesAfterParent of 3, these are the lengths of "/api/ord" and "/api".
+// served and an extraBytes of 3, these are the lengths of "/api/ord" and "/api".
 func (d *droppedPaths) prefixLengths(path string) (blockingLength, parentLength int) {
 	for _, n := range d.servedPrefixLengths {
 		endsInsideSegment := n < len(path) && path[n] != '/' // for example, /api in /apiary

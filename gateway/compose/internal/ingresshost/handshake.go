@@ -111,7 +111,8 @@ func (ib *ingressBuild) whyCannotChangeTLS(ingress *versions.Version) string {
 // client certificates are served only if they use the same CA. The function records all this in ib.handshake.
 func (ib *ingressBuild) chooseClientCA() (clientCA *certs.Authority, caIngress *versions.Version) {
 	var requestedCAs []*certs.Authority // parallel to mutualTLSIngresses; nil if the Secret is unusable
-	for _, e := range ib.entries {      // the host's Ingresses, oldest first
+	// ib.entries lists the host's Ingresses, oldest first.
+	for _, e := range ib.entries {
 		if e.Served.IngressTLS.ClientCertificates == nil {
 			continue
 		}

@@ -240,8 +240,8 @@ func (ib *ingressBuild) redirectAndRewrite(c *candidate) []model.Inline {
 	var filters []model.Inline
 	settings := c.Path.Filters
 	target := &settings.Rewrite
-	// A rewrite-target makes the path a regex, so a working rewrite always has the matching asUserRegex. No rewrite is needed if the path only
-	// returns 503: either because its regex cannot be run, or because its whole Ingress is closed.
+	// A rewrite-target makes the path a regex, so c.matching is asUserRegex unless that regex cannot be run. No rewrite is needed for a path
+	// that only returns 503, because its regex cannot be run or its whole Ingress is closed.
 	rewrites := c.matching == asUserRegex && c.Entry.ClosedReason == "" && target.Text != ""
 	if rewrites && target.Origin != "" {
 		// The target is a full URL, and Origin is its scheme, host and port. As in ingress-nginx, the client is redirected there at once, without

@@ -23,8 +23,8 @@ type Passthrough struct {
 	Stream claim.Stream // the TCP route to the backend
 }
 
-// choosePassthrough returns the host's passthrough backend, or nil if the gateway terminates TLS.
-// candidates are the host's Ingress paths, and routes[i] is the route of candidates[i].
+// choosePassthrough returns the host's passthrough backend, or nil if the gateway terminates TLS. candidates are the host's Ingress paths,
+// and routes[i] is the route of candidates[i].
 func (ib *ingressBuild) choosePassthrough(candidates []candidate, routes []*model.Route) *Passthrough {
 	// The oldest suitable Ingress is chosen. The loop goes on after that, so that each later Ingress is told why its annotation is ignored.
 	var chosen *Passthrough

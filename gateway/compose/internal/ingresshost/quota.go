@@ -79,14 +79,14 @@ func (q *hostQuota) namespaceOf(i int) string { return q.candidates[i].Version.M
 // prefix needs fewer routes, but also blocks more requests that the other namespace should serve.
 type fitAttempt struct {
 	servedSixteenths int64 // how many sixteenths of the quota go to served routes; the remainder is left for the blocking routes
-	// bytesAfterParent sets the length of the prefixes. Suppose that /api is served, and /api/v1 and /api/v2 are dropped. With the value 1,
-	// one byte is kept after "/api/", so a single route for "/api/v" blocks both.
+	// extraBytes is how many bytes a prefix keeps below the nearest served path. Suppose that /api is served, and /api/v1 and /api/v2 are
+	// dropped. With the value 1, one byte is kept after "/api/", so a single route for "/api/v" blocks both.
 	extraBytes int
 }
 
 // fitAttempts lists the attempts in the order in which they are tried. The first one serves the most paths, and blocks the others most
-// precisely. The next three save space, but keep the prefixes at 12 bytes or more. Only if that fails are the prefixes cut further. The
-// last attempt serves no path of a namespace that exceeds its quota.
+// precisely. The next three save space, but keep extraBytes at 12 or more. Only if that fails are the prefixes cut further. The last
+// attempt serves no path of a namespace that exceeds its quota.
 func fitAttempts() []fitAttempt {
 	return []fitAttempt{
 		{servedSixteenths: 15, extraBytes: 48},
