@@ -33,8 +33,8 @@ var (
 func (m *Manager) account(ctx context.Context) (acme.Account, error) {
 	m.ca.accountMu.Lock()
 	defer m.ca.accountMu.Unlock()
-	// Load the account key, or create one. The record keeps it in Issued.Key, where the record of a host name keeps its certificate's key. A
-	// missing record is returned as an empty record.
+	// Load the account key, or create one. The account's record has the same type as that of a host name, and keeps the key in Issued.Key. If
+	// the record does not exist, Get returns an empty one.
 	record := m.store.Get(accountPrefix + m.cfg.Directory())
 	if record.Issued.Key == nil {
 		// The error is ignored, because only the replication can fail here, and other hosts fetch missed records later.
@@ -73,8 +73,8 @@ func (m *Manager) account(ctx context.Context) (acme.Account, error) {
 // nextAccount returns the stored form of a new account key, with a Number. If hosts have different keys in their copies of the record, the
 // key with the highest Number wins.
 func (m *Manager) nextAccount(current *replica.Record, key replica.Key) replica.Issued {
-	// A new host may create a key before it has synced with the others. The group's existing key must win then. So the later a first key is
-	// created, the lower its number is.
+	// A new host may create a key before it has synced with the others. The group's older key must win then. So subtract the time: the earlier
+	// a first key was created, the higher its number is.
 	number := math.MaxInt64 - m.ca.now().Unix()
 	if current.Issued.Key != nil { // a deliberate replacement must win over the current key
 		number = current.Issued.Number + 1
@@ -105,7 +105,7 @@ func (m *Manager) register(ctx context.Context, key crypto.Signer) (acme.Account
 // recheckAccount is called after a failed request to the CA, and returns the error to report. If the account may be the cause, it drops the
 // cached account, so that the next request looks it up again.
 //
-// Most errors from the CA put the account under suspicion, because CAs report a lost account in different ways. Caddy 2.6, for example,
+// Most errors from the CA may mean that it has lost the account, because CAs report that in different ways. Caddy 2.6, for example,
 // responds with status 500.
 func (m *Manager) recheckAccount(ctx context.Context, failed failure) error {
 	kind := failed.kind() // the ACME problem type; "" if the error is not a response of the CA

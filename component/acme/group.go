@@ -113,8 +113,8 @@ func (m *Manager) wantsDigest() string {
 	all := []byte(m.cfg.Directory())
 	if !m.hasBuildResult {
 		// This host has not read the Kubernetes objects yet. It only renews its existing certificates and would miss a new name, so it would be a
-		// bad leader. The extra text makes its digest differ from that of every member that has read the objects. Those members then stop
-		// deferring to this host after memberGracePeriod.
+		// bad leader. Hash some extra text, whose wording means nothing, so that the digest differs from that of every member that has read the
+		// objects. After memberGracePeriod, those members stop treating this host as their leader.
 		all = append(all, " only renewals of"...)
 	}
 	for _, order := range m.wanted {
@@ -238,7 +238,7 @@ func (g *groupView) poll(ctx context.Context, wants string) error {
 	if g.Group == nil {
 		return nil
 	}
-	// Start with the values for a member that does not respond to this poll. pollMember overwrites both fields if the member responds.
+	// First assume that no member responds to this poll. For each member that does, pollMember overwrites both fields.
 	for _, m := range g.members {
 		m.reachable = time.Since(m.lastResponse) < memberTimeout
 		m.wantsSameCertificates = false
@@ -346,11 +346,11 @@ func (g *groupView) isReachable(host string) bool {
 	return m != nil && m.reachable
 }
 
-// hasNewerCASetting reports whether this host's setting acme.ca is at least as recent as that of the host orderedBy. It is called if
-// orderedBy has placed an order, certificateAge ago, at another CA than the one that this host uses.
+// hasNewerCASetting reports whether this host's setting acme.ca is at least as recent as that of another host. That host, orderedBy, has
+// placed an order at a CA that this host does not use. certificateAge is the time since that order.
 //
-// While an administrator changes acme.ca host by host, two hosts must not keep replacing each other's certificates. So only the host with
-// the newer setting may replace a certificate from another CA.
+// Suppose that an administrator changes acme.ca on edge1, and has not got to edge2 yet. Each host would keep replacing the other's
+// certificates with ones from its own CA. So only the host with the newer setting may replace a certificate from another CA.
 func (g *groupView) hasNewerCASetting(orderedBy string, certificateAge time.Duration) bool {
 	if orderedBy == g.host {
 		return true // Our own setting has changed since we ordered it.

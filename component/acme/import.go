@@ -23,9 +23,9 @@ const (
 	// maxImportedNames limits the names of an imported certificate, because each name gets its own stored record. Let's Encrypt allows at
 	// most 100 names.
 	maxImportedNames = 250
-	// maxImportedBytes limits the size of the PEM chain and key together. A record must fit into one message (gossip.MaxQueryBytes) when it is
-	// replicated to the other gateway hosts. The record holds the chain and the key in base64, which is a third larger. So 5/8 of a message
-	// grows to 5/6 of a message, which leaves room for the record's other fields.
+	// maxImportedBytes limits the size of the PEM chain and key together. They are replicated to the other gateway hosts in a record, which
+	// must fit into one message (gossip.MaxQueryBytes). The record holds them in base64, which makes them a third larger. With this limit,
+	// they then fill 5/6 of a message, and the rest is left for the record's other fields.
 	maxImportedBytes = gossip.MaxQueryBytes * 5 / 8
 )
 

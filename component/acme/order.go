@@ -57,7 +57,7 @@ func (m *Manager) order(ctx context.Context, seen *replica.Record, namespace str
 	if !locked {
 		return
 	}
-	// outcome always holds diagnostics. Despite its type, failure, the order has failed only if outcome.err is set.
+	// outcome has the type failure even after a success, because it always holds diagnostics. The order has failed only if outcome.err is set.
 	issued, outcome := m.obtain(ctx, r)
 	gotCertificate := issued.Number != 0 // Number is 0 only in an empty Issued.
 	interrupted := ctx.Err() != nil && !gotCertificate
@@ -104,11 +104,12 @@ func (m *Manager) storeOutcome(ctx context.Context, name string, issued replica.
 		} else {
 			m.recordFailure(r, outcome)
 		}
-		m.storeCertificate(r, issued)
+		m.storeCertificate(r, issued) // does nothing after a failure, when issued is empty
 		return nil
 	})
 	if r == nil { // The local edit has failed. After a mere replication error, editRecord would have returned the record.
-		if outcome.err == nil { // The store has rejected the CA's certificate as unusable. Record that as the order's failure.
+		// If the order has succeeded, the store has rejected the CA's certificate as unusable. Store that as a failure of the order.
+		if outcome.err == nil {
 			m.storeOutcome(ctx, name, replica.Issued{}, failure{err: err})
 		}
 		return
@@ -177,10 +178,9 @@ func (m *Manager) obtain(ctx context.Context, r *replica.Record) (issued replica
 	defer cancel()
 	outcome.challenge = m.challengeFor(r.Name)
 	outcome.circumstances.SettingsHash = m.currentSettings().hash
-	// attempt runs the order, and stores its error in outcome.
 	if outcome.challenge == config.DNS01 {
 		solver := m.newDNSSolver()
-		issued = m.attempt(ctx, r, solver, &outcome)
+		issued = m.attempt(ctx, r, solver, &outcome) // runs the order, and stores its error in outcome
 		outcome.dnsHint = solver.PropagationWarning()
 	} else {
 		found, _ := m.lookUp(ctx, r.Name, m.cfg.Addresses()) // only a diagnostic, so a failed lookup does not stop the order
@@ -194,7 +194,7 @@ func (m *Manager) obtain(ctx context.Context, r *replica.Record) (issued replica
 		issued = m.attempt(ctx, r, solver, &outcome)
 		outcome.replicationErr = solver.replicationErr
 	}
-	outcome.err = m.recheckAccount(ctx, outcome) // keeps the error, unless a closed account turns out to be its cause
+	outcome.err = m.recheckAccount(ctx, outcome) // replaces the error only if it turns out that the CA has closed the account
 	if outcome.kind() == kindUnavailable {
 		m.ca.suspendUntilProbed() // hold all orders back until the CA responds again
 	}

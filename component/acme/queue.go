@@ -8,8 +8,8 @@ import (
 	"headgate/config"
 )
 
-// These constants limit concurrent ACME orders. Each applies separately to each lane, which is a class of orders, such as the DNS-01 orders
-// that have failed before. One namespace may use at most half of each limit.
+// These constants limit concurrent ACME orders. The orders are divided into classes, the "lanes". For example, the DNS-01 orders that have
+// failed before are one lane. Each lane has its own limits, of which one namespace may use at most half.
 const (
 	// maxStartingOrders limits the orders that are younger than startupPhase. An older order no longer counts, because it is usually just
 	// waiting for the CA or for DNS, which can take up to an hour.
@@ -122,8 +122,8 @@ func (s *scheduler) admit(c candidate) bool {
 	// With Let's Encrypt, retries of failing names could use up the account's limit on orders. So each retry needs a token from a token
 	// bucket. A retry is free if the order failed only because the CA was unavailable or rate-limited (CABusy).
 	//
-	// scheduledRetries() gives the bucket's size and rate. Its only state is s.retriesFullAt, the time at which it will be full again.
-	// nextToken computes from that when a token is available, and spend takes one.
+	// scheduledRetries() is that bucket. Its state is s.retriesFullAt, the time at which it will be full again. nextToken returns the time
+	// from which a token is available.
 	needsRetryToken := c.prospect == failedBefore && s.cfg.UsesLetsEncrypt() && !c.State.FailedWith.CABusy
 	if needsRetryToken && now.Before(scheduledRetries().nextToken(s.retriesFullAt)) {
 		return false
@@ -134,7 +134,7 @@ func (s *scheduler) admit(c candidate) bool {
 		return false
 	}
 	if needsRetryToken {
-		s.retriesFullAt = scheduledRetries().spend(s.retriesFullAt, now)
+		s.retriesFullAt = scheduledRetries().spend(s.retriesFullAt, now) // takes the token
 	}
 	s.openOrders[c.Name] = next
 	return true

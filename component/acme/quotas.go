@@ -106,8 +106,9 @@ func (n namespaceQuota) hasRecentFirstOrder(r *replica.Record) bool {
 	return !r.State.IsRenewal && n.now.Sub(r.State.Started) < orderQuotaPeriod
 }
 
-// denyReason returns why the namespace may not order the name, or "" if it may. The limit applies to the namespace's recent orders with the
-// same or a better prospect. Orders with worse prospects come on top of those, so the total has a second limit, which is twice as high.
+// denyReason returns why the namespace may not order the name, or "" if it may. Two limits apply to the namespace's recent orders. Those
+// with the same or a better prospect than c must stay below n.limit. All of them together, whatever their prospect, must stay below twice
+// that limit.
 func (n namespaceQuota) denyReason(c candidate) string {
 	isRenewal := c.Leaf() != nil
 	if isRenewal || n.hasRecentFirstOrder(c.Record) { // a renewal is exempt, and a retry has been counted before
@@ -122,7 +123,8 @@ func (n namespaceQuota) denyReason(c candidate) string {
 		"wait, or ask the administrator to raise acme.ordersPerNamespace", c.namespace, n.limit)
 }
 
-// add counts an order, and returns its place in the queue of its namespace. A renewal has the place 0.
+// add counts an order, and returns its place in the queue of its namespace. A renewal has the place 0, so it goes first. A new name gets
+// the number of the namespace's recent orders whose prospect is at least as good.
 func (n namespaceQuota) add(c candidate) int {
 	if isRenewal := c.Leaf() != nil; isRenewal {
 		return 0
@@ -130,7 +132,7 @@ func (n namespaceQuota) add(c candidate) int {
 	if !n.hasRecentFirstOrder(c.Record) {
 		incrementProspectCount(n.used, c.namespace, c.prospect)
 	}
-	// A retry was not counted above, so the count may be 0. That place is for renewals.
+	// A retry was not counted above, so the count may be 0. Return at least 1, because the place 0 is for renewals.
 	return max(n.used[c.namespace].atLeastAsGood(c.prospect), 1)
 }
 
@@ -212,10 +214,12 @@ func (d domainQuota) denyReason(c candidate) string {
 	}
 	domain := registeredDomain(c.Name)
 	key := domainAndNamespace{domain, c.namespace}
-	// spent is the number of tokens that are missing from the bucket. An order that is running or admitted takes one more in advance.
+	// spent is the number of tokens that are missing from the CA's bucket. free is the rest, minus one token for each competing order that is
+	// running or admitted.
 	spent := d.limit.missingTokens(d.fullAt[domain], d.now)
 	free := d.limit.capacity - spent - d.ordersByDomain[domain].atLeastAsGood(c.prospect)
-	// Charge the namespace only for tokens that have not come back. If it got 30 certificates this week, but spent is 10, it is charged 10.
+	// Charge the namespace for its own orders, and for its certificates whose tokens have not come back yet. If it got 30 certificates this
+	// week, but only 10 tokens are still missing, it is charged for 10.
 	usedByNamespace := min(d.issued[key], spent) + d.ordersByNamespace[key].atLeastAsGood(c.prospect)
 	leftByOthers := usedByNamespace + free  // what this namespace could get if it took everything
 	if usedByNamespace*5 < leftByOthers*4 { // less than four fifths

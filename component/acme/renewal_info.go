@@ -39,7 +39,8 @@ func (s *scheduler) fetchRenewalInfo(ctx context.Context, current []*replica.Rec
 		poll := previousPolls[r.Name]
 		if poll.number == r.Issued.Number && time.Now().Before(poll.next) {
 			s.renewalPolls[r.Name] = poll
-		} else if r.Issued.CA == s.cfg.Directory() && r.State.LockHolder == "" { // the configured CA has issued it, and no host is replacing it
+		} else if r.Issued.CA == s.cfg.Directory() && r.State.LockHolder == "" {
+			// Ask only about a certificate that the configured CA has issued, and that no host is replacing at the moment.
 			due = append(due, r)
 		}
 	}
@@ -76,7 +77,8 @@ func (m *Manager) updateRenewalTime(ctx context.Context, polled *replica.Record)
 	if renewAt.After(deadline) {
 		renewAt = deadline
 	}
-	// editRecord also sends the change to the other gateway hosts. Its error is ignored, because an unreachable host catches up later.
+	// r is the record as it is stored now, which may have changed since it was polled. editRecord also sends the change to the other gateway
+	// hosts. Its error is ignored, because an unreachable host catches up later.
 	_, _ = m.editRecord(ctx, polled.Name, func(r *replica.Record) error {
 		state := &r.State
 		wasReplaced := r.Issued.Number != polled.Issued.Number
@@ -84,9 +86,10 @@ func (m *Manager) updateRenewalTime(ctx context.Context, polled *replica.Record)
 		if wasReplaced || isBeingReplaced {
 			return errSkipEdit
 		}
-		// If this certificate already has a renewal time, keep that time in three cases. The administrator has forced it. Or it lies within the
-		// CA's window, so replacing it would only pick another random time at each poll. Or it would not change, which happens if both times are
-		// the deadline.
+		// RenewFor says to which certificate RenewAt applies. If the current certificate already has a renewal time, keep it in three cases:
+		//   - The administrator has forced it.
+		//   - It lies within the CA's window. Replacing it would only pick another random time at each poll.
+		//   - It equals the new time. That happens if both were capped at the deadline.
 		if state.RenewFor == r.Issued.Number {
 			window := info.SuggestedWindow
 			inWindow := !state.RenewAt.Before(window.Start) && !state.RenewAt.After(window.End)

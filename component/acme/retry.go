@@ -31,7 +31,7 @@ type earlyRetries struct{ all, speculative int }
 
 // retryAfterChanges ends the backoff of each name whose DNS addresses or settings have changed since its order failed.
 func (s *scheduler) retryAfterChanges(waiting []*replica.Record, now time.Time) {
-	// The counts are rebuilt each time, so that a name which no longer waits starts from zero again.
+	// Build a new map of counts in each call. A name that no longer waits drops out of it, and starts from zero at its next failure.
 	counts := map[string]earlyRetries{}
 	var settings settingsVersion
 	for _, r := range waiting {
@@ -45,12 +45,12 @@ func (s *scheduler) retryAfterChanges(waiting []*replica.Record, now time.Time) 
 		}
 		failedWith := r.State.FailedWith              // the settings and DNS addresses at the time of the failure
 		lookup, isKnown := s.addresses.latest(r.Name) // the latest DNS lookup of the name
-		// Comparing the DNS addresses needs a lookup that is newer than the failed order. It also needs failedWith, which is empty if a host with
-		// release 0.3 has written the record. An empty SettingsHash reveals that.
+		// The DNS addresses can be compared only if the lookup is newer than the failed order, and if failedWith is filled in. Release 0.3 leaves
+		// failedWith empty, which shows in an empty SettingsHash.
 		canCompare := isKnown && failedWith.SettingsHash != "" && lookup.at.After(r.State.Started)
 		addressesChanged := lookup.addressHash != "" && lookup.addressHash != failedWith.AddressesHash
-		// Settings that differ from those of the failed order justify a retry only if this host got them after that order. Otherwise the order
-		// came from another host with other settings, and the two hosts would keep retrying each other's failures.
+		// Different settings justify a retry only if this host got its settings after the failed order. Otherwise the order came from another
+		// host that has other settings, and the two hosts would keep retrying each other's failures.
 		//
 		// settings.since is on this host's clock, while now and Started are on the CA's. So compare ages instead of times.
 		settingsAge := time.Since(settings.since)

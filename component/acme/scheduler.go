@@ -242,9 +242,9 @@ func (s *scheduler) isDue(r *replica.Record, now time.Time) bool {
 		return true
 	}
 	orderedAt := time.Unix(r.Issued.Number, 0) // a certificate's number is roughly the Unix time of its order
-	// After a change of the configured CA, replace the certificate at once. During a rollout of that change, however, two hosts have different
-	// settings, and would keep replacing each other's certificates. So this host replaces the certificate only if its own setting is newer
-	// than that of Issued.By, the host that ordered it.
+	// If the certificate is from another CA than the configured one, replace it at once. But while an administrator changes the CA host by
+	// host, two hosts have different settings, and would keep replacing each other's certificates. So do that only if this host's setting is
+	// newer than that of the host that ordered the certificate (Issued.By).
 	if s.comesFromOtherCA(r) && s.group.hasNewerCASetting(r.Issued.By, now.Sub(orderedAt)) {
 		return true
 	}
@@ -269,8 +269,9 @@ func (s *scheduler) isInBackoff(r *replica.Record, now time.Time) bool {
 	if r.State.FailedCA == s.cfg.Directory() { // A CA is identified by its ACME directory URL.
 		return true
 	}
-	// The order has failed at a CA that this host does not use. Either the administrator has switched CAs since, which ends the backoff, or
-	// this host's setting is the outdated one. To tell which, compare it with the setting of State.Writer, the host that recorded the failure.
+	// The order has failed at a CA that this host does not use. If this host's setting is newer than that of the host that recorded the
+	// failure (State.Writer), the administrator has switched CAs since, which ends the backoff. Otherwise this host's setting is the outdated
+	// one, and the backoff holds.
 	return !s.group.hasNewerCASetting(r.State.Writer, now.Sub(r.State.Started))
 }
 

@@ -84,8 +84,8 @@ func (m *Manager) describe(order claim.Order) Managed {
 	if m.hasBuildResult { // the objects are known only after the daemon's first build of the proxy's configuration
 		status.Object = order.Object.String()
 	}
-	// If the error is the failure of an order, append the private link that the CA may have sent with it, for example to unpause the account.
-	// This status is for administrators. Tenants must not get the link.
+	// The error is either a reason for postponing the order, or the failure of the last order. The CA may have sent a private link with a
+	// failure, for example to unpause the account. Append that link, because only administrators see this status, and no tenants.
 	if status.Error == r.State.Failure {
 		status.Error = failureWithLink(r.State)
 	}
@@ -94,7 +94,7 @@ func (m *Manager) describe(order claim.Order) Managed {
 		status.NotAfter = leaf.NotAfter
 		status.NextOrder = renewalTime(r)
 		status.Imported = r.Issued.CA == replica.Imported
-		if m.keptDespiteStaging(r) { // see blockingReason
+		if m.keptDespiteStaging(r) { // A staging CA is configured, and headgate keeps the name's trusted certificate.
 			status.NextOrder = r.State.RetryAt // in this state, RetryAt is the expiry of the trusted certificate
 			status.Note = stagingNote
 		} else if m.comesFromOtherCA(r) {

@@ -104,9 +104,9 @@ func (u Upgrade) tryNewProxy(ctx context.Context, paths assemble.Paths, runningS
 	if err != nil {
 		return err
 	}
-	// The upgrade keeps the running nginx.conf. If that file was written for an nginx without the "http2" directive, it serves cleartext
-	// HTTP/2 (h2c) through a Lua workaround. The workaround does not work on an nginx that has the directive, so count h2c as missing.
-	// lostFeatures ignores this entry if nginx.conf does not use the workaround.
+	// Cleartext HTTP/2 (h2c) is a special case. On an old nginx without the "http2" directive, nginx.conf serves it through a Lua workaround.
+	// The upgrade keeps that nginx.conf, and the workaround fails on an nginx that has the directive. So count h2c as missing in such an
+	// nginx. lostFeatures ignores the entry if nginx.conf does not use the workaround.
 	if newNginx.Features.HTTP2Directive {
 		missingInNew["h2c"] = "HTTP/2 without TLS is refused until you restart headgate, because this nginx needs other directives for it"
 	}

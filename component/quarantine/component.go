@@ -31,7 +31,7 @@ import (
 // Cluster is the connection to one cluster.
 type Cluster struct {
 	Watch     *kubewatch.Source
-	LossGuard *lossguard.Guard // holds back the cluster's list of objects (a listing) if suspiciously many have vanished
+	LossGuard *lossguard.Guard // keeps serving the old objects if suspiciously many have vanished from the cluster
 }
 
 // Daemon is what the component needs besides the component.Host.
@@ -163,12 +163,11 @@ func (g *Guard) save(quarantined []Endpoint) error {
 	return statefile.Save(g.host.Paths.Quarantine, quarantined, 0o640)
 }
 
-// updateQuarantine updates the quarantine from the probe results. unconfirmed has the clusters whose served endpoints may be outdated. The
-// function also handles a case that needs no probe:
+// updateQuarantine updates the quarantine from the probe results. unconfirmed has the clusters whose served endpoints may be outdated.
 //
-//  1. The daemon restarts, and the proxy keeps sending shop's requests to the stored endpoint 10.244.1.7.
-//  2. The cluster lists so few objects that the loss guard withholds the listing, so the stored endpoints stay in use.
-//  3. That listing gives 10.244.1.7 to payroll. The endpoint is quarantined at once.
+// It also handles a case that needs no probe. Suppose that the daemon restarts, and the proxy keeps sending shop's requests to the stored
+// endpoint 10.244.1.7. The cluster now lists so few objects that the loss guard withholds the whole list (the "listing"), so the stored
+// endpoints stay in use. If that listing gives 10.244.1.7 to payroll, the endpoint is quarantined at once.
 func (g *Guard) updateQuarantine(unconfirmed map[string]clusterState) {
 	isAnyListingWithheld := false
 	for _, state := range unconfirmed {
@@ -209,11 +208,11 @@ func (g *Guard) unconfirmedClusters() map[string]clusterState {
 	clusters, _ := g.daemon.Clusters()
 	for name, cluster := range clusters {
 		connection := cluster.Watch.Health()
-		// In the first branch, the cluster cannot be read. In the second, it can, but its loss guard is holding back a mass deletion.
-		// EndpointsListedDuringHold then returns the endpoints that the cluster really lists, and otherwise nil.
 		if !connection.Healthy || !connection.Synced {
+			// The cluster cannot be read.
 			unconfirmed[name] = clusterState{unknownCA: connection.UnknownCA}
 		} else if listing, report := cluster.LossGuard.EndpointsListedDuringHold(); listing != nil {
+			// The cluster can be read, but its loss guard is holding back a mass deletion. listing has the endpoints that the cluster really lists.
 			unconfirmed[name] = clusterState{ownersByAddress: listing, listingWithheld: report.Withheld}
 		}
 		// A daemon that is still reading a working cluster for the first time has no reason to probe.

@@ -87,8 +87,8 @@ func (g *Guard) removeFromBuild(r *compose.Result) *compose.Result {
 // without a quarantined peer, so that a peer comes back when its quarantine ends. excluded has the addresses that TCP and UDP services must
 // not use. Both results are nil if nothing was ever quarantined.
 func (g *Guard) CorrectStored() (upstreams map[string]*luastate.Object, excluded map[netip.AddrPort]bool) {
-	// g.Version starts at 1, and increases with each change of the quarantine. An empty list would not do as a test, because it may also mean
-	// that all quarantines have just ended.
+	// Test whether anything was ever quarantined. An empty list does not show that, because all quarantines may just have ended. So use the
+	// counter of the embedded Notifier, which starts at 1 and rises with each change of the list.
 	const initialVersion = 1
 	if g.Version() == initialVersion {
 		return nil, nil

@@ -59,8 +59,9 @@ func (v servedView) leadsToACluster(u *model.Upstream) bool {
 	return !service.Applied()
 }
 
-// mayBeExternalName reports whether a stored upstream is ambiguous. The flag Outside is set both for an ExternalName Service, and for a
-// Service with a hand-written EndpointSlice, which may list pods. If the Service is not known, the two cannot be told apart.
+// mayBeExternalName reports whether an upstream might lead either to pods or to an external server. That is so for an upstream from before
+// the daemon's start that has the flag Outside, and whose Service is not known. The flag is set both for an ExternalName Service, and for a
+// Service with a hand-written EndpointSlice, which may list pods.
 //
 // Such an upstream is not probed. One of its addresses is quarantined only if the cluster lists it for a pod of another Service.
 func (v servedView) mayBeExternalName(u *model.Upstream) bool {
@@ -120,7 +121,7 @@ func (v servedView) possiblePeers() (list []Endpoint) {
 		nodeIPs[node.Name] = node.InternalIPs
 	}
 	for _, cluster := range v.objects.Clusters {
-		for _, node := range cmp.Or(cluster.Objects, v.objects).Nodes { // cluster.Objects is nil for the home cluster
+		for _, node := range cmp.Or(cluster.Objects, v.objects).Nodes { // The home cluster has no Objects, because its nodes are in v.objects.
 			nodeIPs[snapshot.QualifiedNode(cluster.Qualifier(), node.Name)] = node.InternalIPs
 		}
 	}
@@ -144,7 +145,8 @@ func (v servedView) possiblePeers() (list []Endpoint) {
 // withholds a cluster's listing as a whole, so that the proxy still serves the upstreams from before the daemon's start. Those upstreams do
 // not name their pods, so only Services can be compared.
 func (v servedView) findReassignedEndpoints(unconfirmed map[string]clusterState) []Endpoint {
-	// Several upstreams may use one endpoint. It counts as reassigned only if none of their Services still has it.
+	// Several upstreams may use one endpoint. It counts as reassigned if the listing has its address (inListing), but not for the Service of
+	// any of these upstreams (stillOwned).
 	inListing, stillOwned := map[Endpoint]bool{}, map[Endpoint]bool{}
 	for u, e := range v.endpoints() {
 		state := unconfirmed[e.Cluster]

@@ -107,8 +107,8 @@ func (t *tracker) update(now time.Time, unconfirmed map[string]clusterState) {
 		if !isUnconfirmed {
 			return true
 		}
-		// The cluster is unconfirmed, but an address in its listing is still safe. For example, if the listing gives 10.244.1.5 to another pod,
-		// the loss guard itself drops that address from the old objects. It cannot do so while it withholds the whole listing.
+		// The cluster is unconfirmed, but its listing says who has this address. If that is another pod now, the loss guard itself removes the
+		// address from the old objects, so no quarantine is needed. The guard cannot do that while it withholds the whole listing.
 		isListed := len(state.ownersByAddress[e.Address]) > 0
 		return isListed && !state.listingWithheld
 	}

@@ -57,10 +57,12 @@ func (b block) allowOrDeny(d directive) error {
 	if err != nil {
 		return err
 	}
-	// In ingress-nginx, the annotation allowlist-source-range generates allow rules and a final "deny all". They decide about every client
-	// before a snippet's rule is reached, unless that rule is in a nested block such as a location. To behave the same, drop a rule outside of
-	// such a block, with a warning.
-	outsideLocations := b.level <= inConfigSnippet // in nginx's http or server block, or at the top level of configuration-snippet
+	// In ingress-nginx, the annotation allowlist-source-range generates allow rules and a final "deny all". These come first and decide about
+	// every client, so a snippet's own rule is never reached. Only a rule in a nested block, such as a location, has an effect. To behave the
+	// same, drop any other rule with a warning.
+	//
+	// The levels are ordered from the outside in: http, server, the top level of configuration-snippet, and then the nested blocks.
+	outsideLocations := b.level <= inConfigSnippet
 	if b.ingress.HasAllowlist && outsideLocations {
 		return warningError("as in ingress-nginx it has no effect, because allowlist-source-range decides first; " +
 			"write the address there or in denylist-source-range")

@@ -74,7 +74,8 @@ func parseStatus(text string) (int, error) {
 
 func isRedirect(status int) bool { return slices.Contains([]int{301, 302, 303, 307, 308}, status) }
 
-// optionalArgument returns args[index], or "" if that argument was left out. index must be the last position that the directive allows.
+// optionalArgument returns args[index], or "" if that argument was left out. index must be the last position that the directive allows, so
+// that args[index:] has one element or none.
 func optionalArgument(args []string, index int) string { return strings.Join(args[index:], "") }
 
 // returnDirective translates "return status [body or URL]".
@@ -210,8 +211,8 @@ func (b block) ifDirective(d directive) error {
 	body := b.nestedBlock(inIf, action.Then, "if "+strings.Join(words, " "))
 	body.translateAll(d.Block)
 	b.addAction(action)
-	// An "if" at the top level of server-snippet may change headers or the backend's path only if it also sends the response. Its directives
-	// have just been translated into action.Then, so look there for such changes.
+	// An "if" at the top level of server-snippet is supported only with a restriction: it may change headers or the backend's path only if it
+	// also has a "return". Its directives have just been translated into action.Then, so look there for such changes.
 	thenScope := action.Then
 	changesResponseHeaders := len(thenScope.Add) > 0 || len(thenScope.Set) > 0 || thenScope.Expires != ""
 	changesRequestHeaders := len(thenScope.InputHeaders) > 0
@@ -316,9 +317,9 @@ func (b block) proxyPass(d directive) (err error) {
 	if parts == nil {
 		return errOtherBackend
 	}
-	// A path after the backend's name must contain a variable, as in "http://upstream_balancer/v2$request_uri". nginx sends such a path as it
-	// is, and headgate does the same. In nginx, a path without a variable replaces only the location's prefix, which headgate does not
-	// support.
+	// A path after the backend's name is supported only if it contains a variable, as in "http://upstream_balancer/v2$request_uri". nginx
+	// sends such a path as it is, and so does headgate. A path without a variable has another meaning in nginx: it replaces only the
+	// location's prefix.
 	path := parts[1]
 	if path != "" && !strings.Contains(path, "$") {
 		return errOtherBackend

@@ -162,13 +162,14 @@ func (b block) translateLocation(d directive) error {
 	}
 	inner.translateAll(d.Block)
 	b.Rules.Routes = true // the snippet affects routing
-	// wantsBackend is true if one of the directives only makes sense with a backend. It is also true if a directive could not be translated.
-	// The location may have been misread then, so its requests go to the backend, as they would without the location.
+	// Decide whether the location's requests go to the backend (HasProxyPass). They do if one of its directives only makes sense with a
+	// backend. They also do if a directive could not be translated, because the location may then have been misread, and without it they would
+	// go there too. But they never do if the location is a named one, or responds to all requests itself.
 	isError := func(f failure) bool { return !errors.As(f.err, new(warningError)) }
 	incomplete := slices.ContainsFunc(b.failures[failuresBefore:], isError)
 	wantsBackend := incomplete || slices.ContainsFunc(d.Block, expectsBackend)
-	isNamed := loc.Match == "@"                                            // as in "location @fallback"
-	loc.HasProxyPass = wantsBackend && !isNamed && !respondsToAll(d.Block) // true sends the location's requests to the backend
+	isNamed := loc.Match == "@" // as in "location @fallback"
+	loc.HasProxyPass = wantsBackend && !isNamed && !respondsToAll(d.Block)
 	inner.respondForTryFiles(&loc, d.Block)
 	b.scope.Locations = append(b.scope.Locations, loc)
 	switch {
@@ -191,8 +192,8 @@ func (b block) respondForTryFiles(loc *model.Location, directives []directive) {
 			continue
 		}
 		loc.HasProxyPass = false
-		// Without a backend, an ordinary location applies its allow and deny rules and then responds with 404. So it needs no action for "=404".
-		// Any other status needs one, and so does a named location.
+		// An ordinary location without a backend responds with 404 by default, after it has applied its allow and deny rules. So "=404" needs no
+		// action there. Any other status needs one, and so does "=404" in a named location.
 		isNamed := loc.Match == "@"
 		if status != statusNotFound || isNamed {
 			b.addAction(model.Action{Verb: model.DoRespond, Status: status})

@@ -13,7 +13,7 @@ import (
 // disabling rules by ID. Custom rules are never run.
 //
 // The receiver x is the translation of one Ingress. The results go into x.ModSecurityEngine, x.CoreRules and x.Tuning.SkippedRules, and
-// x.Rules.Summary describes them for `headgate explain`. The receiver b embeds x, and so has the same fields.
+// x.Rules.Summary describes them for `headgate explain`.
 
 // maxSkippedRules limits the IDs and ranges of IDs that a snippet may disable.
 const maxSkippedRules = 200
@@ -58,8 +58,8 @@ func parseModSecurity(text string) []directive {
 		} else {
 			list = append(list, directive{Name: strings.Fields(line)[0], Args: words[1:], Line: i + 1})
 		}
-		// The action "chain" can be on any line of a rule. chainedRule expects a quote or comma before the action, so a comma is prepended in
-		// case the line starts with it.
+		// The action "chain" can be on any line of a rule, so remember it from the rule's earlier lines. chainedRule expects a quote or a comma
+		// before the action. Prepend a comma, in case the line starts with the action.
 		chainOnEarlierLine := afterBackslash && afterChain
 		afterChain = chainOnEarlierLine || chainedRule.MatchString(","+line)
 		afterBackslash = endsInBackslash
@@ -78,8 +78,8 @@ func (x *translation) readModSecurity() {
 	summaryLenBefore := len(x.Rules.Summary)
 	// Translate the snippet even if snippets or ModSecurity are turned off. The result tells whether the paths are safe without it.
 	x.translateModSecurityText()
-	// The paths must fail closed if protection is lost. That takes two things: the engine is in a mode that blocks requests, and a line that
-	// could block them was not translated. reportFailures and reportIfDisabled read the result from mayRestrictAccess.
+	// The paths must fail closed if protection is lost. That is so if the engine blocks requests, and a line that could block them was not
+	// translated. Store the result in mayRestrictAccess, from which the code below derives the findings.
 	engineBlocks := x.ModSecurityEngine != "off" && x.ModSecurityEngine != "detectiononly"
 	isSerious := func(f failure) bool { return !errors.As(f.err, new(harmlessError)) }
 	x.currentSource.mayRestrictAccess = engineBlocks && slices.ContainsFunc(x.failures, isSerious)
@@ -138,7 +138,7 @@ func repeatsModSecurityDefault(name, value string) bool {
 	return false
 }
 
-// translateSecDirective translates one ModSecurity directive.
+// translateSecDirective translates one ModSecurity directive. b embeds the translation, which receives the results.
 func (b block) translateSecDirective(d directive) error {
 	name := strings.ToLower(d.Name)
 	value := strings.Trim(strings.Join(d.Args, " "), `"'`)

@@ -12,12 +12,11 @@ import (
 	"headgate/gateway/model"
 )
 
-// This file translates the directives of nginx snippets that change proxy settings, such as timeouts, buffers and compression. A
-// harmlessError is reported to the user, but the route is still served.
+// This file translates the directives of nginx snippets that change proxy settings, such as timeouts, buffers and compression. The receiver
+// b is the nginx block that is being translated, and the results go into b.Settings and b.Tuning. b.summarize adds a line to the summary
+// that `headgate explain` shows.
 //
-// A snippet is an annotation with raw nginx directives. The receiver b is the nginx block that is being translated. b.currentSource is its
-// snippet, which is "global" if it applies to all Ingresses. The results go into b.Settings and b.Tuning.
-// b.summarize adds a line to the summary that `headgate explain` shows.
+// A harmlessError is reported to the user, but the route is still served.
 
 const day = 24 * time.Hour
 
@@ -52,8 +51,8 @@ func parseTime(text string) (time.Duration, error) {
 // routeWide wraps the translation of a directive that applies to a whole route, and rejects it inside a location or an if.
 func routeWide(translateDirective translateFunc) translateFunc {
 	return func(b block, d directive) error {
-		// summaryPrefix names the enclosing blocks, so it is empty at the top level. It is also empty in "location /", which covers all paths and
-		// so counts as the top level too.
+		// summaryPrefix names the enclosing blocks, as in "path /admin: ", so it is empty at the top level. It is also empty in "location /",
+		// which covers all paths and so counts as the top level too.
 		isAtTopLevel := b.summaryPrefix == ""
 		if isAtTopLevel {
 			return translateDirective(b, d)
@@ -72,7 +71,8 @@ func (b block) addSetting(d directive, annotation, value, title string) {
 	if strings.HasPrefix(d.Name, "grpc_") && !b.ingress.GRPC { // The grpc_* directives affect only gRPC backends.
 		return
 	}
-	// The value may turn out to be invalid. If the snippet is the Ingress's own and may restrict access, the paths must then fail closed.
+	// currentSource is the snippet that has the directive. It is "global" if the administrator has written it for all Ingresses. The value may
+	// turn out to be invalid later. If the snippet is the Ingress's own and may restrict access, the paths must then fail closed.
 	b.Settings = append(b.Settings, Setting{
 		Source: b.currentSource.name, Global: b.currentSource.global, Directive: d.Name, Annotation: annotation, Value: value,
 		Summary:             b.summaryLine(title + ": " + strings.Join(d.Args, " ")),

@@ -83,8 +83,8 @@ type Setting struct {
 
 // Result is the translation of the snippets of one Ingress.
 type Result struct {
-	// MayAdmitOnlySomeClients is set if the Ingress's own rules may keep all its paths to certain clients, as "allow 10.0.0.0/8; deny all;"
-	// does. It is not set for rules inside a location, or for typed annotations that only block some paths, methods or user agents.
+	// MayAdmitOnlySomeClients is set if the Ingress's own rules may restrict all its paths to certain clients, as "allow 10.0.0.0/8; deny
+	// all;" does. It is not set for rules inside a location, or for typed annotations that only block some paths, methods or user agents.
 	MayAdmitOnlySomeClients bool
 
 	Rules    model.Rules
@@ -227,9 +227,9 @@ type translation struct {
 // translates only the global snippets.
 func (t *Translator) translate(in Ingress, ingressSources []source) *Result {
 	program := &model.Program{
-		// In nginx, a location that has its own add_header inherits no add_header from the server block. The same holds for error_page.
-		// ingress-nginx generates add_header in its locations if the Ingress has auth-url, and error_page if it has custom error pages. So the
-		// directives of that kind in server-snippet have no effect on the paths there. These flags make headgate behave the same.
+		// These flags reproduce a side effect in ingress-nginx. If an Ingress has auth-url, ingress-nginx generates an add_header in its
+		// locations. In nginx, a location with its own add_header inherits none from the server block, so an add_header in server-snippet has no
+		// effect. The same happens to error_page if the Ingress has custom error pages.
 		PathsOverrideAddHeaders: in.HasAuthURL,
 		PathsOverrideErrorPages: in.HasErrorPages,
 	}

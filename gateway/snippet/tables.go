@@ -35,8 +35,8 @@ func (x *translation) useTable(name string) error {
 		read = readGeo
 	}
 	if err := read(d, table); err != nil {
-		// Give the message one prefix, such as "map $tier: ". An error from another table that this one uses already has such a prefix, so Unwrap
-		// removes that first.
+		// Prefix the message with this table, as in "map $tier: ". If the error comes from another table that this one uses, it has that table's
+		// prefix. Unwrap removes it, so that prefixes do not pile up.
 		x.tableErrors[name] = fmt.Errorf("%s $%.40s: %w", d.Name, name, cmp.Or(errors.Unwrap(err), err))
 		return x.tableErrors[name]
 	}
@@ -144,8 +144,9 @@ func readGeo(d directive, t *model.Table) error {
 		}
 		t.Networks = append(t.Networks, rule)
 	}
-	// In geo, the most specific network wins, and among equal networks the last row. The proxy takes the first match. So reverse the rows, and
-	// then move each network before those that contain it. The sort is stable, so equal networks stay in reverse order.
+	// In geo, the most specific network wins. If a network is listed twice, its last row wins. But the proxy takes the first row that matches.
+	// So first reverse the rows, which puts the last duplicate first. Then move each network before those that contain it. The sort is stable,
+	// and keeps the order of the duplicates.
 	slices.Reverse(t.Networks)
 	slices.SortStableFunc(t.Networks, func(a, b model.AddressRule) int {
 		// First and Last are the ends of a network's address range. A contained network starts later, or else ends earlier.

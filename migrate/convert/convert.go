@@ -271,15 +271,15 @@ func (m *migration) summarize() {
 			m.addGeneralFinding(f.Level, subject, "%s", f.Message)
 		}
 	}
-	// The user can accept reviewed findings by their IDs, with --accept. That may change a route's verdict, so apply it to the routes before
-	// they are counted. Further down, it is applied to the general findings, and Unmatched returns a note for each accepted ID that matches no
-	// finding.
+	// The user can accept reviewed findings by their IDs, with --accept. That may change a route's verdict, so apply it before the routes are
+	// counted.
 	m.Accepted.ApplyToRoutes(r.Routes)
 	r.Summary = report.Summarize(r.Routes)
 	r.AlikePercent = 100 * r.Summary.Alike / max(1, r.Summary.Total())
 	r.Summary.Others = len(m.OfOtherControllers)
 	r.Findings = append([]report.Finding{}, m.in.Findings...) // never nil, so that the JSON has a list
 	r.Findings = append(r.Findings, m.Findings...)
+	// Apply --accept to the general findings too. Unmatched returns a note for each accepted ID that has matched no finding.
 	m.Accepted.Apply(r.Findings)
 	r.Findings = report.Sorted(append(r.Findings, m.Accepted.Unmatched()...))
 }

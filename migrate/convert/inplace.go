@@ -15,10 +15,10 @@ import (
 	"headgate/ops/lint"
 )
 
-// With --in-place, headgate "adopts" the Ingress classes and Gateways of the old gateway, the product from which the user migrates: it
-// serves their objects unchanged. They start in shadow mode, in which headgate writes no status. Routes that cannot be served unchanged are
-// converted into new objects, the "copies". m.Manifests holds all new objects, and m.Verdicts the report's entry for each of the old
-// routes.
+// With --in-place, headgate "adopts" the Ingress classes and Gateways of the old gateway, the product from which the user migrates. That
+// means that it serves their objects unchanged. At first, it does so in shadow mode, in which it writes no status.
+//
+// A route that cannot be served unchanged is converted into new objects, the "copies". m.Manifests holds all new objects.
 //
 // The setting followOldGateway guards against drift. For example, somebody tightens an allow-list of the old gateway after headgate has
 // converted it. headgate notices the edit, and makes the affected routes fail closed instead of serving them with the outdated list.
@@ -139,7 +139,7 @@ func (m *migration) lintConfigForAdopted() config.Config {
 
 // addAdoptedFinding adds a lint finding about an unchanged object to the report.
 func (m *migration) addAdoptedFinding(o *framework.Object, f lint.Finding) {
-	verdict := m.Verdicts[o]
+	verdict := m.Verdicts[o] // the report's entry for the object; nil unless it is a route
 	hasClosedVerdict := verdict != nil && verdict.Verdict == report.Closed
 	// The converter makes a rule fail closed by referencing ClosedPolicy, a policy that deliberately does not exist. The linter reports that
 	// policy in f.Missing.

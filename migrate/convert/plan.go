@@ -61,15 +61,14 @@ func (m *migration) gatewayCRDsInstruction() string {
 // planWithConvertedRoutes lists the steps that follow the installation of headgate. apply is the command that applies objects.yaml.
 func (m *migration) planWithConvertedRoutes(apply string) {
 	// The user runs `headgate migrate` twice: first to try headgate beside the old gateway, and then with --take-over to move the clients.
-	//
-	// With the setting followOldGateway, headgate watches the old gateway's objects, and fails closed if they change. planDetaching adds a
-	// step that turns this off. In both branches, it comes before the first step that deletes such objects.
 	if m.TakeOver {
 		text := "Move the clients. external-dns now reads the new routes, if its sources include their kinds, such as gateway-httproute. " +
 			"Delete the old routes so that their records move, or change the records yourself."
 		if m.HasAddresses { // an original Gateway asks for a specific IP address
 			text += " The Gateways ask for the addresses of the old ones: give headgate those in a pool once the old gateway has let them go."
 		}
+		// With the setting followOldGateway, routes fail closed if the old gateway's objects change. planDetaching adds the step that turns this
+		// setting off. That step must come before the first step that deletes such objects.
 		m.planDetaching()
 		m.addStep(text, apply, "headgate status --wait")
 	} else {
@@ -78,7 +77,7 @@ func (m *migration) planWithConvertedRoutes(apply string) {
 			apply, "headgate status --wait")
 		m.addStep("Compare the answers of both gateways.", "headgate compare objects.yaml --old OLD-ADDRESS --new NEW-ADDRESS")
 		m.addStep("Move the clients: run this command again with --take-over --force, and follow its plan.")
-		m.planDetaching()
+		m.planDetaching() // Here too, it comes just before the first step that deletes objects of the old gateway.
 	}
 	m.addStep("When the old gateway gets no more requests, delete its routes and policies, and then the gateway.")
 	m.report.Rollback = []report.Step{

@@ -186,7 +186,7 @@ func collectSecretRefs(value any, key, namespace string, found map[snapshot.Key]
 // linted.Missing is the referenced object that lint did not find, if that is the cause.
 func (m *migration) levelOfLintFinding(linted lint.Finding) (level report.Level, isReported bool) {
 	reason := problem.Reason(linted.Reason)
-	lacksNonPolicyObject := !linted.Missing.IsZero() && reason != problem.PolicyNotFound
+	missesObjectOtherThanPolicy := !linted.Missing.IsZero() && reason != problem.PolicyNotFound
 	switch {
 	case linted.Missing.Kind == "Gateway", linted.Missing.Kind == "ListenerSet":
 		return level, false // The route has another parent too, which is linted in its own run.
@@ -197,8 +197,8 @@ func (m *migration) levelOfLintFinding(linted lint.Finding) (level report.Level,
 	case reason == problem.PolicyNotReady, reason == problem.CertificateNotIssued,
 		reason == "NoValidCACertificate", reason == problem.UnresolvedExternalName:
 		return level, false // Only the running daemon can tell whether this is a real problem.
-	case reason == problem.BackendNotFound, reason == problem.SecretNotFound, lacksNonPolicyObject:
-		// This is only a note. It is left out unless the cluster will really lack the object.
+	case reason == problem.BackendNotFound, reason == problem.SecretNotFound, missesObjectOtherThanPolicy:
+		// A referenced object is missing. That is only a note, and is reported only if the cluster will really lack the object.
 		return report.Alike, m.checkReallyMissing(linted.Missing)
 	case reason == problem.DoubtfulInput && linted.Field == "":
 		return report.Alike, true // A warning without a field means that the object has an old API version, which the cluster evidently serves.
@@ -223,8 +223,8 @@ func (m *migration) checkReallyMissing(missing problem.Ref) bool {
 	return !isCreatedByPlan
 }
 
-// inputRoutesAffectedBy returns the input routes that get a lint finding about the generated object o. If other routes rely on o, as on a
-// policy, these are o.Routes. If o is itself a converted route, the result is o.From, the input route from which o was made.
+// inputRoutesAffectedBy returns the input routes whose verdicts get a lint finding about the generated object o. For a policy or a Gateway,
+// these are the routes that rely on it, o.Routes. For a converted route, it is the input route from which o was made, o.From.
 func (m *migration) inputRoutesAffectedBy(o *framework.Manifest, linted lint.Finding) []*framework.Object {
 	// A finding about a Gateway affects all its routes only if it is an error of the whole Gateway. addFinding handles the errors of single
 	// listeners itself.

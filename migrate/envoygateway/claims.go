@@ -126,8 +126,9 @@ func keySetValue(text string) framework.Value {
 	if err := json.Unmarshal([]byte(text), &set); err != nil {
 		return framework.Value{Hidden: text}
 	}
-	publicMembers := strings.Fields("kty kid use key_ops alg n e crv x y x5c x5t x5t#S256 x5u") // the members that a public key may have
-	keyLists := slices.Collect(maps.Values(set))                                                // usually only the list "keys"
+	// These are the JSON members that a public key may have. Any other member, such as "d", may be a part of a private key.
+	publicMembers := strings.Fields("kty kid use key_ops alg n e crv x y x5c x5t x5t#S256 x5u")
+	keyLists := slices.Collect(maps.Values(set)) // A key set usually has only one list, named "keys".
 	for _, key := range slices.Concat(keyLists...) {
 		for member := range key {
 			if !slices.Contains(publicMembers, member) {
@@ -223,7 +224,8 @@ func (c conversion) convertAuthorization(authorization framework.Field, r *frame
 			onlyNetworks = onlyNetworks && hasOnlyCIDRs
 			continue
 		}
-		// This is a Deny rule, of which only the networks are read. Any other condition stays unread, and so makes the routes fail closed.
+		// This is a Deny rule. Only its networks are converted. Any other condition stays unread, and the framework makes the routes fail closed
+		// because of that unread field.
 		deniedNetworks = append(deniedNetworks, cidrs...)
 		if len(cidrs) == 0 {
 			rule.FailClosed("a rule that denies is converted only if it has nothing but clientCIDRs")
@@ -281,7 +283,8 @@ func requiredClaims(principal framework.Field) map[string][]string {
 			continue
 		}
 		otherAudiences := other.Key("audiences").Texts()
-		// Another provider has the same issuer. The audiences only tell them apart if both have some, and none in common.
+		// Another provider has the same issuer, so "iss" alone would admit its tokens too. Requiring "aud" keeps them out, but only if both
+		// providers list audiences and have none in common.
 		sharesAudience := slices.ContainsFunc(otherAudiences, func(a string) bool { return slices.Contains(audiences, a) })
 		if len(audiences) > 0 && len(otherAudiences) > 0 && !sharesAudience {
 			claims["aud"] = audiences

@@ -68,9 +68,9 @@ func acceptDefaultRequestSettings(spec framework.Field, g *framework.Gateway) {
 			header.MarkConverted()
 		}
 	}
-	// With the header X-Forwarded-Client-Cert, Envoy can tell the backend about the client's certificate. If Envoy verifies clients or always
-	// forwards the header, the backend may rely on it. The field then stays unmarked, so that the routes fail closed. In all other cases, the
-	// Note marks it as converted.
+	// With the header X-Forwarded-Client-Cert, Envoy can tell the backend about the client's certificate. The backend may rely on that if
+	// Envoy verifies clients, or always forwards the header. In those cases, leave the field unmarked, so that the routes fail closed.
+	// Otherwise, Note marks it as converted.
 	verifiesClients := spec.Get("tls.clientValidation").Exists() || g.Spec.TLS != nil
 	f := spec.Get("headers.xForwardedClientCert")
 	if f.Exists() && !verifiesClients && f.Key("mode").Peek() != "AlwaysForwardOnly" {
@@ -148,9 +148,9 @@ func (c conversion) trustedProxies() []string {
 	return strings.Fields(privateNetworks)
 }
 
-// hasIPRulesThatTrustNoProxy reports whether the input may have an IP rule that checks the source address of the connection, and not
-// X-Forwarded-For. If headgate trusted all private networks, a client in one of them could pass such a rule with a forged header.
-// withOneHop lists the Gateways that already trust the header.
+// hasIPRulesThatTrustNoProxy reports whether the input may have an IP rule that checks the source address of the connection. Trusting the
+// private networks would weaken such a rule: a client in one of them could then pass it with a forged X-Forwarded-For. withOneHop lists the
+// Gateways that trust that header already, so their rules cannot get weaker.
 func (c conversion) hasIPRulesThatTrustNoProxy(withOneHop []*framework.Gateway) bool {
 	if len(c.Products) > 1 {
 		return true // Another product is migrated too, and we do not know its rules.
@@ -172,7 +172,8 @@ func (c conversion) hasIPRulesThatTrustNoProxy(withOneHop []*framework.Gateway) 
 
 // convertClientIPDetection converts the settings with which Envoy determines the client IP.
 func (c conversion) convertClientIPDetection(spec framework.Field) {
-	choseAllPrivateNetworks := strings.Join(c.trustedProxyCIDRs, " ") == privateNetworks // trustedProxyCIDRs is the result of trustedProxies
+	// c.trustedProxyCIDRs is the value that headgate.yaml gets for trustedProxies.
+	choseAllPrivateNetworks := strings.Join(c.trustedProxyCIDRs, " ") == privateNetworks
 	for _, f := range detectionsWithoutCIDRs(spec) {
 		trustsOneHop := strings.HasSuffix(f.Path(), trustedHopsPath) && f.Peek() == 1.0
 		switch {

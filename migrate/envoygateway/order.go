@@ -45,8 +45,8 @@ func (c conversion) convertPreserveRouteOrder() {
 	}
 }
 
-// claimsOf lists the matches of a route in their written order. A Claim is a match together with its Target, the route rule that it belongs
-// to. In this file, "rule." is a package that computes with matches, and a routeRule is a rule of a route.
+// claimsOf lists the matches of a route in their written order. The package "rule" computes with matches. Its type Claim is a match
+// together with a Target, which is here the route's rule (*framework.Rule) that the match belongs to.
 func claimsOf(r *framework.Route) (claims []rule.Claim[*framework.Rule]) {
 	for _, routeRule := range r.Rules {
 		matches := routeRule.Matches
@@ -68,8 +68,8 @@ func claimsOf(r *framework.Route) (claims []rule.Claim[*framework.Rule]) {
 func orderRules(r *framework.Route) {
 	matchesByRule := map[*framework.Rule][]gatewayv1.HTTPRouteMatch{}
 	sameRule := func(first, second *framework.Rule) bool { return first == second }
-	// rule.Order adds more specific matches where an earlier rule must win, and drops the matches that are never reached. It leaves two
-	// overlapping matches alone if sameRule is true, because it then does not matter which of them wins.
+	// rule.Order adds more specific matches where an earlier rule must win, and drops the matches that are never reached. sameRule tells it to
+	// leave two overlapping matches of the same rule alone, because it does not matter which of those wins.
 	for _, claim := range rule.Order(claimsOf(r), sameRule) {
 		// StealsFrom is set if this match would still take requests from an earlier rule. From[0] is the match's rule as it stands in the input.
 		if claim.StealsFrom != nil {

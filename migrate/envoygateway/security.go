@@ -32,11 +32,12 @@ func (c conversion) applySecurityPolicies(all []attachment, r *framework.Route, 
 			continue
 		}
 		c.appliedPolicies[a.spec.Object()] = true // a policy that applies to no rule gets a note in the report later
-		// Warn if the converted rule is stricter than the original, because it gets a check that Envoy Gateway may not apply. Either Envoy
-		// Gateway does not use this policy, or it merges it with the nearest policy, whose own block (such as jwt) then replaces this one's. The
-		// nearest policy itself (i == 0) is never replaced.
+		// The converted rule gets this policy's checks. Warn if Envoy Gateway may not apply them, because the rule is then stricter than the
+		// original. That has two possible causes:
+		//   - Envoy Gateway does not use the policy at all.
+		//   - It merges the policy with the nearest one, and both have the same block, such as jwt. The nearest policy's block then wins.
 		replacedInEnvoy := !isEffective || shareSecurityBlock(a.spec, specs[0])
-		if i > 0 && replacedInEnvoy {
+		if i > 0 && replacedInEnvoy { // The nearest policy, at index 0, is never replaced.
 			r.Source.Get("metadata.name").Differs("the checks of %s apply beside those of %s", a.spec.Object(), specs[0].Object())
 		}
 		for _, block := range c.accessPolicies(a.spec, r) {
@@ -46,7 +47,7 @@ func (c conversion) applySecurityPolicies(all []attachment, r *framework.Route, 
 			c.convertExtAuth(f, r, rule)
 		}
 	}
-	if len(specs) > 0 && specs.get("cors").Exists() {
+	if len(specs) > 0 && specs.get("cors").Exists() { // get returns the field from the nearest policy that sets it
 		convertCORS(specs.get("cors"), r, rule)
 	}
 }
@@ -122,7 +123,7 @@ func (c conversion) accessPolicies(spec framework.Field, r *framework.Route) (po
 // Secret may not be read, the policy already fails closed, and the result is only a placeholder name.
 func (c conversion) generateSecret(f framework.Field, suffix string, keys map[string][]framework.Value) string {
 	for _, values := range keys {
-		if values == nil { // secretKey found no ReferenceGrant
+		if values == nil { // The source Secret is in another namespace, and no ReferenceGrant allows reading it.
 			return framework.ClosedPolicy
 		}
 	}

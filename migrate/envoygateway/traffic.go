@@ -28,8 +28,9 @@ func (c conversion) convertBackendTraffic(specs policyStack, r *framework.Route,
 		skipTuningFields(spec, "tcpKeepalive connection.bufferLimit timeout.http.connectionIdleTimeout timeout.http.maxConnectionDuration")
 		acceptIfValue(spec.Key("useClientProtocol"), false)
 	}
-	// specs.get returns a field from the most specific policy that sets it. The connect timeout becomes the setting upstreams.connectTimeout
-	// of headgate.yaml, capped at an hour.
+	// specs.get returns a field from the most specific policy that sets it.
+	//
+	// The connect timeout becomes a setting of headgate.yaml. The second argument is the largest value that the setting gets.
 	c.setTimeout(specs.get("timeout.tcp.connectTimeout"), time.Hour, "upstreams.connectTimeout")
 	annotate := c.serviceAnnotator(r, rule) // headgate reads load balancing and health checks from annotations of the Services.
 	convertLoadBalancer(specs.get("loadBalancer"), r, rule, annotate)
@@ -57,7 +58,7 @@ func (c conversion) serviceAnnotator(r *framework.Route, rule *framework.Rule) a
 		// rule.From lists the input that the rule was made from. If that includes an object of Envoy Gateway's own kind Backend, the user
 		// has no Service that could be annotated.
 		if slices.ContainsFunc(rule.From, func(f framework.Field) bool { return f.Object().Kind == "Backend" }) {
-			originalRule := rule.From[0]
+			originalRule := rule.From[0] // the rule as it stands in the input
 			originalRule.Key("backendRefs").Differs("balancing and health checks are not converted for a Backend")
 			return
 		}
@@ -270,7 +271,7 @@ func convertHealthCheck(f framework.Field, annotate annotator) {
 // convertRateLimits converts rate limit rules into entries of a `limits` block. The scope "group" counts across all gateway hosts.
 func convertRateLimits(f framework.Field, scope string) (all []framework.Map) {
 	for _, rule := range f.Key("rules").Items() {
-		f.Object().Get("spec.rateLimit.type").MarkConverted()
+		f.Object().Get("spec.rateLimit.type").MarkConverted() // The type is not needed, because the field local or global says the same.
 		selectors := rule.Key("clientSelectors").Items()
 		requests := rule.Get("limit.requests").Int()
 		per := strings.ToLower(rule.Get("limit.unit").Text())

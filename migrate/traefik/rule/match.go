@@ -26,10 +26,13 @@ type Match struct {
 	// standard method. Methods that Gateway API lacks, such as PROPFIND, are then not matched at all.
 	FromNegatedMethod bool
 
-	// complexHost and negatedHosts hold host conditions that Gateway API cannot express, while the rule is being parsed. complexHost is set if
-	// Host comes from a HostRegexp that cannot be written as hostnames. Host.Name is then "", and only Host.traefikPattern limits the hosts.
-	// negatedHosts holds matchers such as !Host(`b.test`). resolveHost clears both fields at the end.
-	complexHost  bool
+	// The next two fields are used only while the rule is being parsed. They hold host conditions that Gateway API cannot express, and
+	// resolveHost clears them at the end.
+	//
+	// complexHost is set if the host comes from a HostRegexp that cannot be written as hostnames. Only Host.traefikPattern then limits the
+	// hosts, and Host.Name is "".
+	complexHost bool
+	// negatedHosts holds matchers such as !Host(`b.test`).
 	negatedHosts []Host
 }
 
@@ -75,7 +78,8 @@ func (h Host) includesInTraefik(other Host) bool {
 
 // intersect returns the narrower of two hosts, or false if they do not overlap.
 func (h Host) intersect(other Host) (Host, bool) {
-	otherMayBeNarrower := other.IsExact() || !h.IsExact() // a wildcard is never narrower than an exact hostname
+	// other is the narrower host if h includes it. Skip that test if h is exact and other is not, because a wildcard is never narrower.
+	otherMayBeNarrower := other.IsExact() || !h.IsExact()
 	switch {
 	case h.Name == other.Name:
 		return Host{Name: h.Name, traefikPattern: cmp.Or(h.traefikPattern, other.traefikPattern)}, true
@@ -99,7 +103,7 @@ func (m Match) Intersect(other Match) (both Match, found bool) {
 	both.Method = cmp.Or(m.Method, other.Method)
 	both.ClientIP = cmp.Or(m.ClientIP, other.ClientIP)
 	both.OmittedMatcher = cmp.Or(m.OmittedMatcher, other.OmittedMatcher)
-	if other.ClientIP != "" && other.ClientIP != both.ClientIP { // A match has room for only one network.
+	if other.ClientIP != "" && other.ClientIP != both.ClientIP { // The two require different networks, but a Match holds only one.
 		both.OmittedMatcher = "ClientIP twice"
 	}
 	both.DeniedClientIPs = slices.Concat(m.DeniedClientIPs, other.DeniedClientIPs)

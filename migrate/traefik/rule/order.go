@@ -36,12 +36,13 @@ func Order[T any](claims []Claim[T], interchangeable func(first, second T) bool)
 		c.position = i
 		o.add(c)
 	}
-	// Traefik's prefix /a/ becomes Gateway API's prefix /a, which also matches the bare path /a. In Traefik, that path goes to some other
-	// claim, such as the one for /. The loop below finds each claim c with such a prefix, and gives the bare path back to the other claim.
+	// Suppose that Traefik sends the prefix /a/ to B, and / to A. The path /a, without the slash, then goes to A. But the prefix /a/ becomes
+	// Gateway API's prefix /a, which also matches that bare path. So for each claim c with such a prefix, give the bare path back. In the
+	// example, that adds the exact path /a for A.
 	for _, c := range slices.Clone(o.claims) {
 		if kind, text := c.Path.ToGatewayAPI(); kind == SegmentPrefix && !c.Path.Has(text) {
-			// c has no right to the bare path, so describe that path as a claim of the lowest priority. barePath is never added. It only makes
-			// addOverlapClaims add an extra claim for each claim that really matches the path.
+			// Describe the bare path as a claim of the lowest priority, so that every claim that really matches this path has priority over it.
+			// addOverlapClaims then adds extra claims for their targets. barePath itself is never added.
 			barePath := c
 			barePath.Path = NewPath(Exact, text)
 			barePath.position = math.MaxInt
@@ -86,10 +87,10 @@ func steals[T any](c *Claim[T], rank []int, higher *Claim[T]) (Match, bool) {
 	if !found || !c.Host.Includes(overlap.Host.Name) {
 		return overlap, false
 	}
-	// c wins the overlap if it ranks higher, and may win on a tie. It also wins if the other claim's hostname does not match the overlap in
-	// Gateway API.
-	onlyOwnHostCovers := !higher.Host.Includes(overlap.Host.Name)
-	return overlap, onlyOwnHostCovers || slices.Compare(rank, higher.rank()) >= 0
+	// c wins the overlap if it ranks higher, and may win on a tie. Whatever the ranks, c also wins if the higher claim does not match the
+	// overlap's hostname at all in Gateway API.
+	higherMissesHost := !higher.Host.Includes(overlap.Host.Name)
+	return overlap, higherMissesHost || slices.Compare(rank, higher.rank()) >= 0
 }
 
 // add adds a claim, unless an existing claim makes it redundant. It resolves conflicts by narrowing the claim's path if possible, and

@@ -164,24 +164,24 @@ func (p Path) ToGatewayAPI() (Kind, string) {
 
 // intersect returns the paths that are in both sets, dropping redundant matchers. found is false if there are certainly none.
 func (p Path) intersect(q Path) (both Path, found bool) {
-	for _, matcher := range slices.Concat(p.required, q.required) {
-		if slices.ContainsFunc(both.required, matcher.isDisjoint) {
+	for _, candidate := range slices.Concat(p.required, q.required) {
+		if slices.ContainsFunc(both.required, candidate.isDisjoint) {
 			return both, false
 		}
-		// If one matcher contains another, as /a contains /a/b, keep only the narrower one. So skip this matcher if it contains a kept one.
-		// Otherwise add it, and remove the kept matchers that contain it.
-		if !slices.ContainsFunc(both.required, matcher.contains) {
-			both.required = slices.DeleteFunc(both.required, func(kept pathMatcher) bool { return kept.contains(matcher) })
-			both.required = append(both.required, matcher)
+		// If one required matcher contains another, as /a contains /a/b, only the narrower one matters. So skip this matcher if a narrower one is
+		// kept already. Otherwise add it, and remove the kept matchers that are wider.
+		if !slices.ContainsFunc(both.required, candidate.contains) {
+			both.required = slices.DeleteFunc(both.required, func(kept pathMatcher) bool { return kept.contains(candidate) })
+			both.required = append(both.required, candidate)
 		}
 	}
-	for _, matcher := range slices.Concat(p.excluded, q.excluded) {
+	for _, candidate := range slices.Concat(p.excluded, q.excluded) {
 		// No path is left if this excluded matcher contains a required one, for example if /a is excluded and /a/b is required.
-		if slices.ContainsFunc(both.required, matcher.contains) {
+		if slices.ContainsFunc(both.required, candidate.contains) {
 			return both, false
 		}
-		if !both.excludes(matcher) { // Skip the matcher if none of its paths is in the set anyway.
-			both.excluded = append(both.excluded, matcher)
+		if !both.excludes(candidate) { // Skip the matcher if none of its paths is in the set anyway.
+			both.excluded = append(both.excluded, candidate)
 		}
 	}
 	return both, true

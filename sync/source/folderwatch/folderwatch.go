@@ -164,7 +164,7 @@ func (w *Watch) IsBeingWritten(path string) bool {
 		// empties a file without opening it, so waiting for a close event could take forever.
 		return state.opens > 0
 	}
-	return state.written
+	return state.written // A file that has content but was only created, such as a new hard link, has no writer.
 }
 
 // Settle debounces changes, because one save in an editor causes several events. Call it after a signal. It waits until there has been

@@ -179,8 +179,8 @@ func (n *inotify) updateActivity(event unix.InotifyEvent, file fileKey) {
 		state.opens++
 	case unix.IN_CLOSE_NOWRITE:
 		state.opens = max(0, state.opens-1)
-		// Creating a hard or symbolic link also causes IN_CREATE. But no writer follows whose IN_CLOSE_WRITE would clear the flag created, so
-		// clear it when the last reader closes the file.
+		// A writer's IN_CLOSE_WRITE normally clears the flag created. But a new hard or symbolic link causes IN_CREATE too, and has no writer. So
+		// also clear the flag when the last reader closes the file.
 		state.created = state.created && state.opens > 0
 	case unix.IN_MODIFY:
 		state.written = true

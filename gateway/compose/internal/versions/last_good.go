@@ -39,9 +39,10 @@ func (v *Version) CanStandInFor(newer *Version) bool {
 	if v.DeclaredAccessFingerprint() == newer.DeclaredAccessFingerprint() {
 		return true
 	}
-	// The checks differ. That is safe if the newer version is public, because v can then only be stricter. A newer version with just an IP
-	// allow-list has an empty fingerprint too, but is not public. Suppose that v has "satisfy: any", so that a login admits a client from
-	// outside any allow-list, and that the edit replaces the login by an allow-list. Under v, an outside client would still get in.
+	// The checks differ. That is safe if the newer version is public, because v can then only be stricter.
+	//
+	// An empty fingerprint does not prove that, because it ignores IP allow-lists. Suppose that v has a login and "satisfy: any", and that the
+	// edit replaces the login by an allow-list. Under v, a client from outside that list would still get in by logging in.
 	hasIPAllowList := newer.IPAllowList != nil
 	return newer.DeclaredAccessFingerprint() == "" && !hasIPAllowList
 }
@@ -59,7 +60,7 @@ func (v *Version) WithProtectionOf(newest *Version) (*Version, []claim.Path) {
 	}
 	// Merge each old host with its newest version, which is empty if the host was removed.
 	merged := *v.Claim
-	merged.Newest = nil // This field links a last good version to the invalid one. The merged claim replaces both, so it needs no link.
+	merged.Newest = nil // Newest points from a last good version to the invalid one. The merged claim combines both, and needs no such link.
 	merged.Hosts = make([]claim.Host, 0, len(v.Hosts))
 	for i := range v.Hosts {
 		oldHost := &v.Hosts[i]
@@ -169,7 +170,8 @@ func (m *versionMerger) mergePaths(oldPaths, newPaths []claim.Path) (merged []cl
 	for _, oldPath := range oldPaths {
 		key := m.newest.MatchKeyOf(&oldPath)
 		newPath := newByMatch[key]
-		// Mark the old path if the edit has removed it. Turning its regex off removes a part of it: as a regex, /admin also matches /admin.php.
+		// Mark the old path as Withdrawn if the edit has removed it. An edit that turns the regex off counts too, because it removes some of the
+		// path's requests: only as a regex does /admin match /admin.php.
 		if newPath == nil || (oldPath.Regex && !newPath.Regex) {
 			oldPath.Withdrawn = true
 			m.changed = true
@@ -179,7 +181,8 @@ func (m *versionMerger) mergePaths(oldPaths, newPaths []claim.Path) (merged []cl
 		if m.addsCheck(oldByMatch[key], newPath) {
 			continue // The first loop has added a closed path in its place.
 		}
-		// An edit that turns the regex on extends the path's checks to more requests, so take over the wider match.
+		// If the edit turns the regex on for a protected path, the checks are meant to cover more requests, such as /admin.php. So give the old
+		// path the new, wider match.
 		if newPath.Regex && !oldPath.Regex && m.newest.Protects(newPath) {
 			oldPath.Match = newPath.Match
 			m.changed = true

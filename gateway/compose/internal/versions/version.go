@@ -90,7 +90,8 @@ func (v *Version) DeclaredAccessFingerprint() string {
 	for _, ref := range v.Policies {
 		// A malformed reference must differ from a valid one, so its error message (otherwise "") is part of its identity.
 		identity := ref.String() + ref.Invalid
-		// The content of the policy is not known here, so assume the strictest kind of check, one that admits only selected clients.
+		// The content of the policy is not known here, so assume the strictest kind of check: one that admits only known clients, as a login does
+		// (Selects).
 		fingerprint += protection.Entry(identity, claim.Selects)
 	}
 	return fingerprint
