@@ -31,9 +31,8 @@ type Exception struct {
 
 // readException validates an entry, converts it to the form that is sent to nginx, and appends it to p.Exceptions.
 //
-// The functions in this file report mistakes to block, which stands for a position in the policy, here spec.except[i]. For example,
-// block.Refuse(".path", ...) records a problem with spec.except[i].path, and sets block.Invalid. block.At returns a deeper position, and
-// the field "" means the position itself.
+// block collects the mistakes at one position of the policy, here spec.except[i]. For example, block.Refuse(".path", ...) reports a mistake
+// in spec.except[i].path, and sets block.Invalid. The field "" means the position itself.
 func (p *Policy) readException(block *filter.Block, e Exception) {
 	e.Host = readHost(block, e.Host)
 	if e.Path != "" {
@@ -55,11 +54,11 @@ func (p *Policy) readException(block *filter.Block, e Exception) {
 	}
 	converted := filter.Exception{Host: e.Host, Path: e.Path, Methods: e.Methods}
 	if networks := readExemptClients(block, e.Clients); networks != nil {
-		// The exception is limited to some client IPs, which go into converted.From. The networks themselves are pushed to nginx as a separate
-		// object (p.ExemptNetworks), and From.Addresses is the name of that object.
+		// The exception is limited to some client IPs, which From describes. The networks themselves are pushed to nginx as a separate object,
+		// and From.Addresses is the name of that object.
 		//
-		// During an upgrade, an nginx worker of release 0.3 may still run. It ignores From, and would exempt all clients. So converted.Methods
-		// gets a method that no request has, and the old worker exempts nobody. A current worker reads the real methods from From.Methods.
+		// During an upgrade, an nginx worker of release 0.3 may still run. It ignores From, and would exempt all clients. So Methods gets a
+		// method that no request has, which makes the old worker exempt nobody. A current worker reads the real methods from From.Methods.
 		converted.Methods = []string{filter.NoMethod}
 		converted.From = &filter.ExemptClients{Addresses: networks.ID.Name(), Summary: clients.Summary(e.Clients), Methods: e.Methods}
 		p.ExemptNetworks = append(p.ExemptNetworks, networks)

@@ -63,8 +63,8 @@ type Block struct {
 // Mistakes are collected in the Problems of the result.
 func Read(object *snapshot.EdgePolicy, kinds []filter.Kind) *Policy {
 	p := &Policy{EdgePolicy: object}
-	// A filter.Block is not the Block above, but a position in the policy, here "spec". It collects the errors (Refuse) and warnings (Warn)
-	// for a field such as ".except", or for the position itself (""). They count only once recordOutcome has added them to p.
+	// specBlock collects the mistakes below "spec". filter.Block is a different type than the Block above. Its methods Refuse and Warn take a
+	// field such as ".except", or "" for spec itself. recordOutcome later copies the mistakes into p.
 	specBlock := filter.NewBlock(&object.Meta, "spec")
 	parsed, _ := filter.ParseJSON(object.Spec) // Invalid JSON leaves spec nil, and is reported below as an empty policy.
 	spec, _ := parsed.(map[string]any)
@@ -82,7 +82,8 @@ func Read(object *snapshot.EdgePolicy, kinds []filter.Kind) *Policy {
 	}
 	// Report the remaining fields. Test for an empty spec first, because refuseTargets removes fields such as targetRefs from it.
 	empty := len(spec) == 0
-	targetsBlock := filter.NewBlock(&object.Meta, "spec") // kept apart from specBlock, so that the rest can be judged without it below
+	// The refusal of targetRefs is collected separately, so that the rest of the policy can first be judged without it.
+	targetsBlock := filter.NewBlock(&object.Meta, "spec")
 	refuseTargets(targetsBlock, spec)
 	specBlock.RefuseUnknown(spec, supportedSpecFields(kinds))
 	switch {
@@ -101,7 +102,7 @@ func Read(object *snapshot.EdgePolicy, kinds []filter.Kind) *Policy {
 	// Compute mayRestrict before recording targetsBlock, because the refusal of targetRefs itself sets mayHideCheck.
 	mayRestrict := p.HasChecks() || len(p.Delegate) > 0 || p.mayHideCheck
 	p.recordOutcome(targetsBlock.Outcome)
-	// The test of mayHideCheck excludes no policy that has targets. It only skips the policies that cannot have any.
+	// Every policy with targets has mayHideCheck set by now. So the second condition only skips the policies that have none.
 	if mayRestrict && p.mayHideCheck {
 		p.FailClosedTargets = object.AllTargets()
 	}

@@ -36,8 +36,8 @@ func describeAllowListOfRoute(name string, refs References) filter.Settings {
 // Normally, the result shows the allowed ranges under allowedLabel. A deny-list is stored in the same form, as the ranges around the denied
 // networks. For such a list, the result shows the denied networks under deniedLabel.
 //
-// A long list is shortened, and name is then appended in parentheses. For a route, that is the list's name, which is a hash of all its
-// ranges. So the description changes even if only a range that is not shown has changed.
+// A long list is shortened, as in "10.0.0.0/8,… and 25 more (name)". For a route, name is a hash of all ranges. So the description
+// changes even if only a range that is not shown has changed.
 func describeAllowList(name string, list fields, allowedLabel, deniedLabel string) filter.Settings {
 	// read decodes one field of the JSON object. IPv4 bounds are stored as numbers, and IPv6 bounds as strings.
 	v4 := read[[]uint64](list, fieldIPv4)
@@ -60,8 +60,8 @@ func describeAllowList(name string, list fields, allowedLabel, deniedLabel strin
 		}
 	}
 	label := allowedLabel
-	// A deny-list allows everything from the lowest address up to the first denied network. So treat a list as a deny-list if it starts at
-	// both 0.0.0.0 and ::. elementAt returns an invalid address if there are no bounds.
+	// A deny-list is stored as the ranges around the denied networks, so its first range starts at the lowest address. Treat a list as a
+	// deny-list if it starts at both 0.0.0.0 and ::. elementAt returns an invalid address if there are no bounds.
 	if elementAt(bounds4, 0) == netip.IPv4Unspecified() && elementAt(bounds6, 0) == netip.IPv6Unspecified() {
 		label = deniedLabel
 		// Without the first bound, each pair of bounds encloses a gap instead of an allowed range.

@@ -17,20 +17,19 @@ import (
 // profiles.
 //
 // The JSON looks like {"exact": {"/login": 2}, "prefix": {"/shop": 1}, "routes": [{...}, {...}]}, where each number selects a route.
-//
-// In this file, read[T] decodes one field of a JSON object, and elementAt indexes a list. Both return the zero value if the entry is
-// missing. Settings.Add takes a name, a value and a default value.
 func describeHost(object fields, refs References) []Part {
+	// read decodes one field of a JSON object, and returns the zero value if the field is missing.
 	h := hostReader{
 		routes: read[[]fields](object, fieldRoutes), settingsByRouteNumber: map[int]filter.Settings{}, seen: map[string]bool{}, references: refs,
 	}
 	var hostSettings filter.Settings
+	// Add takes a name, a value and the default value.
 	hostSettings = hostSettings.Add("Strict-Transport-Security", filter.OnOff(read[bool](object, fieldHSTS)), "off")
 	hostSettings = hostSettings.Add("ssl-passthrough", strconv.FormatBool(read[bool](object, fieldPassthrough)), "false")
 	h.parts = []Part{{Settings: hostSettings}}
 	h.addPlainPaths(object)
-	// A regex can win over a prefix. For example, "/api/v[12]" wins over "/api", because its literal start "/api/v" is longer. A host with
-	// such a pair has a nested object, which holds two things: the prefixes that can lose, and the literal start of each regex.
+	// A regex can win over a prefix. For example, "/api/v[12]" wins over "/api", because its literal start "/api/v" is longer. The prefixes
+	// that can lose in this way are in a nested object, together with the literal start of each regex.
 	regexPrecedence := read[fields](object, fieldOutrankedPrefixes)
 	h.addPlainPaths(regexPrecedence)
 	h.addRegexPaths(read[[][]json.RawMessage](object, fieldRegex), read[[]string](regexPrecedence, fieldRegexPrefixes))
@@ -71,6 +70,7 @@ func (h *hostReader) addRegexPaths(regexes [][]json.RawMessage, literalStarts []
 		if patternErr != nil || numberErr != nil {
 			continue
 		}
+		// elementAt returns "" if the list is empty.
 		precedence := filter.Settings{}.Add("goes before prefixes shorter than", elementAt(literalStarts, i), "")
 		h.addPath(Part{Name: "path regex " + pattern, Settings: precedence, Ordered: true}, routeNumber)
 	}
@@ -162,7 +162,7 @@ func describeRoute(encoded fields, refs References) filter.Settings {
 
 // effectiveBodyLimit returns the largest request body that a route accepts, in bytes, or 0 if there is no limit.
 func effectiveBodyLimit(route fields, profile string, refs References) int64 {
-	if profile == "" {
+	if profile == "" { // The route uses the default profile.
 		// The JSON omits a limit that equals the limit of the default profile in nginx.conf.
 		return readOr(route, fieldMaxBody, refs.DefaultProfileBodyLimit)
 	}

@@ -23,10 +23,10 @@ const (
 	fieldUnavailable      = "unavailable" // the route responds with an error
 	fieldAllowListWrapper = "guarded"     // wraps a route that has an IP allow-list
 	fieldFilterWrapper    = "stepped"     // wraps a route that has filters
-	fieldStored           = "stored"      // a dummy filter; present if an access check of the route is stored as a separate object
+	fieldStored           = "stored"      // a dummy filter that makes old workers reject a route whose access check is a separate object
 	fieldLoginHosts       = "loginHosts"  // in the global settings: hostnames on which login cookies are hidden from backends
 	fieldSteps            = "steps"       // the route's filters
-	fieldOptional         = "optional"    // the route may be served without its filters until nginx has been reloaded
+	fieldOptional         = "optional"    // if the filters need a reload of nginx, the route may be served without them until then
 	fieldClients          = "clients"     // the name of the IP allow-list
 	fieldRewriteOrigin    = "origin"      // the other site to which a rewrite redirects
 	fieldRewrite          = "rewrite"

@@ -27,8 +27,8 @@ func encodeFilters(j *jsonWriter, filters []model.Filter) {
 		}
 		if hasStoredChecks(filters) {
 			// A large access check is stored as a separate object, and the route only references it. An nginx worker of an older release would
-			// mistake that reference for an empty check. But such a worker rejects the requests of a route with an unknown filter. So add a dummy
-			// filter named "stored".
+			// mistake that reference for an empty check. The dummy filter "stored" makes such a worker fail closed instead, because it rejects all
+			// requests of a route with an unknown filter.
 			j.field(fieldStored).object(func() {})
 		}
 	})
@@ -37,8 +37,8 @@ func encodeFilters(j *jsonWriter, filters []model.Filter) {
 // describeFilters turns the encoded filters of a route into human-readable settings. pushed is the object "steps" that encodeFilters has
 // written, which maps the kind of each filter to its JSON.
 //
-// For each EdgePolicy that the filters come from, the result also lists the requests that are exempt from the policy. If something other
-// than the route, such as a Gateway, has attached the policy, the result names that "owner" too.
+// For each EdgePolicy that the filters come from, the result also lists the requests that are exempt from the policy. It also says who has
+// attached the policy, such as a Gateway, unless that "owner" is the route itself.
 func describeFilters(pushed fields) (settings filter.Settings) {
 	const noDefault = ""
 	// These maps are keyed by policy name. They remove duplicates, because every filter of a policy repeats the policy's exceptions.
@@ -58,8 +58,8 @@ func describeFilters(pushed fields) (settings filter.Settings) {
 			continue
 		}
 		kind := all.Kinds()[kindIndex]
-		// A large access check is pushed as a separate object, and the route only has a reference to it. Describe those references first, and
-		// then inlined, which is the filter's JSON without them.
+		// A large access check is pushed as a separate object, and the route only has a reference to it. Describe the references first, and then
+		// the rest of the filter's JSON (inlined).
 		inlined, references := splitReferences(pushed[name])
 		// A reference's name contains a hash of the check. AddSecret does not show that name, but a diff reports when it changes.
 		for _, reference := range references {
@@ -102,9 +102,10 @@ type storedCheckRef struct {
 	Name string `json:"stored"`
 }
 
-// splitReferences separates the JSON of a filter into the entries that are written out, and the references to stored checks. It keeps one
-// reference per policy. A filter with access checks looks like {"list": [...]}, and an entry of that list is a reference if it has the
-// field "stored".
+// splitReferences removes the references to stored checks from the JSON of a filter, and returns them separately, one per policy.
+//
+// A filter with access checks looks like {"list": [...]}. An entry of that list is either a check that is written out, or a reference such
+// as {"policy": "shop/login", "stored": "<name>"}.
 func splitReferences(body []byte) (inlined []byte, references []storedCheckRef) {
 	var check struct {
 		List []json.RawMessage `json:"list"`

@@ -59,8 +59,7 @@ func (s *gatewaySection) encode(g *model.Gateways, classes model.Classes) (chang
 		return true
 	}
 	g = cmp.Or(g, &model.Gateways{})
-	// add appends a JSON object whose members the callback writes. For example, j.field("a").text("b") writes "a":"b", and
-	// array(n, write) calls write for each of n elements.
+	// add appends an object with the given key. writeMembers writes the members of its JSON, such as "pem":"…".
 	add := func(pointer string, writeMembers func(*jsonWriter)) {
 		var j jsonWriter
 		j.object(func() { writeMembers(&j) })
@@ -98,7 +97,7 @@ func encodeListener(j *jsonWriter, l *model.PortListener) {
 			j.field(fieldCertificate).text(string(c.ID))
 			j.field(fieldAlgorithm).text(c.Key) // the type of the key, such as RSA, and not the key itself
 			j.field(fieldNames).array(len(c.Names), func(k int) { j.text(string(c.Names[k])) })
-			// Only ties the certificate to these names: they get no other certificate, and no other name gets this one.
+			// The flag Only makes the certificate exclusive: its names get no other certificate, and no other name gets this one.
 			if c.Only {
 				j.trueField(fieldOnly)
 			}
@@ -139,13 +138,12 @@ func encodePort(j *jsonWriter, p *model.Port, isStreamListener map[model.Listene
 
 // describeGateways turns one of the objects above into human-readable settings. pointer is the object's key, and the result is nil for the
 // key of any other object. f is the object's JSON, from which read[T] decodes one field.
-//
-// Settings.Add takes a name, a value and a default value. AddComputed adds a value that headgate computes and users do not set.
 func describeGateways(pointer string, f fields) []Part {
 	var settings filter.Settings
 	switch {
 	case strings.HasPrefix(pointer, AuthoritiesPointer):
 		certificates := strings.Count(read[string](f, fieldPEM), "-----BEGIN")
+		// Add takes a name, a value and the default value.
 		settings = settings.Add("certificates in caCertificateRefs", filter.Number(certificates, ""), "") // 0 is formatted as ""
 	case strings.HasPrefix(pointer, ListenerKeyPrefix):
 		settings = describeListener(f)
@@ -161,6 +159,7 @@ func describeGateways(pointer string, f fields) []Part {
 	return []Part{{Settings: settings}}
 }
 
+// describeGatewayPort describes the JSON that encodePort writes. AddComputed adds a value that users do not set.
 func describeGatewayPort(f fields) filter.Settings {
 	settings := filter.Settings{}.
 		Add("TLS", filter.OnOff(read[bool](f, fieldTLS)), "off").

@@ -23,9 +23,10 @@ const (
 // The number of a path is an index into "routes", starting at 1 as in Lua. Equal routes are stored once. Prefixes have no trailing
 // slash, so "/" becomes "". Regexes are in the list "regex"; see encodeRegex.
 //
-// A regex outranks a less specific prefix: a request for /api/v1 goes to the regex "/api/v[12]", not to the prefix "/api". Workers of older
-// releases, which still run during an upgrade, do not know this rule. They would serve a protected /api/v1 through the route for /api. So
-// the outranked prefixes are put into a nested object that those workers ignore. An old worker then does not use these routes at all.
+// A regex outranks a less specific prefix: a request for /api/v1 goes to the regex "/api/v[12]", not to the prefix "/api". Such outranked
+// prefixes are put into a nested object, because of the workers of older releases that still run during an upgrade. Those workers do not
+// know the rule, and would serve a protected /api/v1 through the route for /api. They ignore the nested object, and so never use that
+// route.
 func encodeIngressHost(h *model.Host, names *profileNames) []byte {
 	exact := map[string]int{}
 	prefix := map[string]int{}
@@ -103,8 +104,8 @@ func (p regexPrefixes) outranks(prefix string) bool {
 	if len(p) == 0 {
 		return false
 	}
-	// For the prefix "/api", look for an entry that starts with "/api/" and is longer than that, such as "/api/v". In sorted order, such
-	// entries directly follow "/api/". The search is for "/api/" plus a zero byte, which is the first string that sorts after "/api/" itself.
+	// For the prefix "/api", look for an entry that starts with "/api/" and is longer, such as "/api/v". If there is one, it is the first
+	// entry that sorts after "/api/". Appending a zero byte makes the search skip "/api/" itself.
 	directory := model.Lower(prefix) + "/"
 	next, _ := slices.BinarySearch(p, directory+"\x00")
 	return next < len(p) && strings.HasPrefix(p[next], directory)
@@ -207,7 +208,7 @@ func prefixLengths(prefix map[string]int) []int64 {
 //
 //	{"unavailable": true, "guarded": {"clients": "name of the allow-list", "backends": [...]}, "source": [...]}
 //
-// Filters came later than allow-lists, so a route with filters uses another key for the nested object, "stepped".
+// A route with filters uses the key "stepped" instead of "guarded", so that it is also hidden from workers that know only allow-lists.
 func encodeRoute(j *jsonWriter, r *model.Route, names *profileNames) {
 	j.object(func() {
 		if !isUnavailable(r) && mustHideFromOldWorkers(r) {

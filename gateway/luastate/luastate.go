@@ -49,8 +49,8 @@ type Encoder struct {
 	shared        section[model.Shared] // values that several routes reference
 	gateways      gatewaySection
 	pages         pagedHosts       // the rules of large Gateway API hosts, split into several objects, called pages
-	logins        loginHosts       // hosts that may receive the session cookie of a login
-	loginNames    []model.HostName // hostnames on which the proxy hides that cookie from backends
+	logins        loginHosts       // tracks the hosts to which browsers may send the session cookie of a login
+	loginNames    []model.HostName // the names of those hosts, on which the proxy hides that cookie from backends
 	loginDomains  []model.HostName // the cookie domains that loginNames was computed from
 	copies        *checkCopies     // copies access checks into routes for old nginx workers; nil unless CopyChecks was called
 	previousState State            // the result of the previous Encode
@@ -88,7 +88,7 @@ func (e *Encoder) Encode(m *model.Model) State {
 	e.snis.encode(&delta, m.Hosts, hostBefore, sniObject)
 	e.upstreams.encode(&delta, m.Upstreams)
 	e.allowLists.encode(&delta, m.Clients, allowListBefore, allowListObject) // m.Clients lists the IP allow-lists.
-	// WithTaskList adds one more shared value, which lists the tasks of all plugins.
+	// Plugins can have background tasks, which are shared values. If there are any, WithTaskList adds one more value that lists them.
 	e.shared.encode(&delta, plugins.WithTaskList(m.Shared), sharedBefore, sharedObject)
 	gatewaysChanged := e.gateways.encode(m.Gateways, m.Settings.Classes)
 	if gatewaysChanged {
@@ -122,8 +122,8 @@ func (e *Encoder) hostObject(h *model.Host, m *model.Model, rules ruleEncoding, 
 	if isIngressHost {
 		return newObject(HostPointer(h), encodeIngressHost(h, e.profiles))
 	}
-	// The rules of a large Gateway API host are split into pages, which are additional objects. encodeHost stores them in e.pages and
-	// not in delta, so patching the previous state would miss them.
+	// The rules of a large Gateway API host are split into pages, which are additional objects. encodeHost stores them in e.pages, and delta
+	// does not learn of them. So if this host has or had pages, the state must be built from all sections.
 	hadPages := e.pages[h.Key()] != nil
 	object := rules.encodeHost(h)
 	hasPages := e.pages[h.Key()] != nil
@@ -148,7 +148,7 @@ func (e *Encoder) assembleState(settings *Object) State {
 	slices.SortStableFunc(settingObjects, byPointer)
 	// The sections follow the alphabetical order of their prefixes: cert/, host/, setting/, sni/, upstream/.
 	all := slices.Concat(e.certificates.objects, e.hosts.objects, settingObjects, snis, e.upstreams.objects)
-	if !isStrictlySorted(all, e.previousState.Objects()) {
+	if !isStrictlySorted(all, e.previousState.Objects()) { // The second argument only speeds up the check.
 		slices.SortStableFunc(all, byPointer)
 		all = slices.CompactFunc(all, func(a, b *Object) bool { return a.Key == b.Key })
 	}

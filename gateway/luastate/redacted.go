@@ -18,9 +18,9 @@ import (
 // This file removes secrets from a State, which is the configuration that nginx gets. Each object in a State has a key, a JSON body, and
 // the hash of that body. There are two levels of redaction. For a body that contains the password "hunter2":
 //
-//   - Redacted replaces the password with a digest, so that programs can still tell whether two states have the same password.
-//   - Concealed also replaces that digest, for example with "[redacted]", because a user could find the password by hashing guesses.
-//     For the same reason, it hides every other hash that depends on a secret: the hash of the body, and keys that contain a hash.
+//   - Redacted is for programs. It replaces the password with a digest, so that they can tell whether two states have the same password.
+//   - Concealed is for users, who could find the password by hashing guesses. It replaces the digest too, for example with "[redacted]".
+//     It also hides every other hash that depends on a secret: the hash of the body, and keys that contain a hash.
 
 // Redacted returns the state as indented JSON, and equal states give equal bytes. Private keys are replaced by their SHA-256, and every
 // other string that redaction_rules.go does not allow is replaced by a redact.Digest.
@@ -60,10 +60,11 @@ func Concealed(s State, hide redact.Hider) []byte {
 
 // ConcealedKey hides the part of an object's key that is a hash of possibly secret content.
 func ConcealedKey(key string, hide redact.Hider) string {
-	// A value that several routes share has the key "setting/<prefix of its type><hash>". ShowName is set for the types without secrets.
+	// A value that several routes share, such as a large access check, has a key of the form "setting/<prefix><hash>". The prefix names the
+	// type of the value. ShowName is set for the types without secrets, whose keys need no hiding.
 	if shared := sharedTypeAt(key); shared != nil && !shared.ShowName {
-		// A route refers to the value as "<prefix><hash>", and that whole string is hidden in the route's body. Digest the same string
-		// here, so that both places show the same replacement.
+		// A route refers to the value as "<prefix><hash>", and its body shows a digest of that whole string. Digest the same string here, so that
+		// a reader can match the reference with the key.
 		fullName := strings.TrimPrefix(key, sharedKeyPrefix)
 		return sharedKeyPrefix + shared.Prefix + hide(redact.Digest(fullName))
 	}

@@ -11,22 +11,18 @@ import (
 
 // This file decides which strings may be shown to users, in the JSON objects that the daemon pushes to nginx. Field names, numbers and
 // booleans are always shown. Any string without a rule here is redacted, so a new field or filter is safe by default.
-//
-// A redactionRule is a function that writes the safe form of one JSON value, such as showStrings or hideStrings. objectRule builds the rule
-// for a JSON object. Its first argument names the fields that are shown as they are, and its second has the rules for other fields. For
-// example, the rule for "cert" below shows the "chain" of a certificate, and replaces its "key" by a hash.
 
-// ruleForKey returns the redaction rule for the object with the given key, such as "host/shop.example".
+// ruleForKey returns the redaction rule for the object with the given key, such as "host/shop.example". A rule is a function that writes
+// the safe form of a JSON value.
 func ruleForKey(key string) redactionRule {
 	// A value that several routes share gets its rule from its Go type. Prototype is an empty value of that type.
 	if shared := sharedTypeAt(key); shared != nil {
 		return ruleForType(reflect.TypeOf(shared.Prototype))
 	}
 	kind, _, _ := strings.Cut(key, "/")
-	// The kind is normally the first segment of the key, such as "host". The segment "setting" is not enough, because objects of many formats
-	// have it. For those, a longer prefix of the key serves as the kind, such as "setting/port/".
-	//
-	// A page has a key below "setting/" too. It holds a part of a large Gateway API host in the format of a host, so it is redacted like one.
+	// The kind is normally the first segment of the key, such as "host". But objects of many formats have keys below "setting/":
+	//   - A page holds a part of a large Gateway API host, in the format of a host. It is redacted like one.
+	//   - For the others, a longer prefix serves as the kind, such as "setting/port/".
 	if IsPage(key) {
 		kind = "host"
 	} else if kind == "setting" {
@@ -44,11 +40,13 @@ func ruleForKey(key string) redactionRule {
 	return hideStrings
 }
 
-// rulesByKind has the rule for each kind of object. fields.go and the encoders of the objects explain the JSON field names.
+// rulesByKind has the rule for each kind of object. The first argument of objectRule names the fields that are shown as they are, and the
+// second has the rules for other fields. For example, the rule for "cert" shows the "chain" of a certificate, and replaces its "key" by a
+// hash.
 var rulesByKind = redactionRules{ //nolint:gochecknoglobals // never changed, and needed for every body
 	"host": objectRule("name", redactionRules{
-		// "elder" has the prefix paths over which a regex may win, and "rest" is the route for requests that match no path. "rules" lists the
-		// matches of a Gateway API host, and "pages" the hashes of its pages.
+		// "elder" has the prefix paths over which a regex may win, and its field "under" has the literal start of each regex. "rest" is the route
+		// for requests that match no path. A Gateway API host has its matches in "rules", and the hashes of its pages in "pages".
 		"regex": showStrings, "elder": objectRule("under", nil), "pages": redactPageHashes, "routes": routeRule(), "rest": routeRule(),
 		"rules": matchRule("regex", nil),
 	}),
@@ -78,12 +76,13 @@ func matchRule(plainFields string, others redactionRules) redactionRule {
 	return objectRule("type path method "+plainFields, rules)
 }
 
-// routeRule returns the redaction rule for a route. A route with an IP allow-list has its settings in the nested object "guarded", and a
-// route with filters in "stepped". "steps" holds the filters. "closings" lists matches for requests that the route must reject, and each of
-// them can have exceptions ("except").
+// routeRule returns the redaction rule for a route.
 func routeRule() redactionRule {
 	const plainFields = "backends clients origin policy profile pool cookiePath peerHost traceName source"
+	// A route with an IP allow-list has its settings in the nested object "guarded", and a route with filters in "stepped". "steps" holds the
+	// filters.
 	wrappedRoute := objectRule(plainFields, redactionRules{"rewrite": redactRewrite, "steps": objectRule("", filterRedactionRules())})
+	// "closings" lists matches for the requests that the route must reject. Each of them can have exceptions.
 	closings := matchRule("host source", redactionRules{"except": matchRule("", nil)})
 	return objectRule(plainFields, redactionRules{
 		"rewrite": redactRewrite, "guarded": wrappedRoute, "stepped": wrappedRoute, "closings": closings,

@@ -20,7 +20,7 @@ const (
 	fieldRuleTo                = "to"     // the numbers of the rule's routes
 
 	fieldInvalid = "invalid" // the route responds with 500 instead of 503
-	fieldInline  = "inline"  // see encodeInlineBodyLimit
+	fieldInline  = "inline"  // the size of the largest request body with which the route can be served in nginx's default location
 )
 
 // encodeRules encodes the routes of a Gateway API host for the Lua router, in their order of precedence:
@@ -36,9 +36,8 @@ const (
 // The JSON has no hostname. So if an HTTPRoute has several hostnames, their JSON is equal, and nginx stores it only once. An nginx worker
 // of an older release, which does not know "rules", finds no paths in this JSON, and so serves none of the routes.
 func encodeRules(all []*model.Route, names *profileNames) []byte {
-	// routes collects the JSON of each distinct route while the rules are encoded. It needs the names of profiles, which are sets of proxy
-	// settings, and shares the caller's cache of those names. forGateway makes it call encodeInlineBodyLimit for each route with its own
-	// profile.
+	// routes collects the JSON of each distinct route while the rules are encoded. It shares the caller's cache of profile names, but sets
+	// forGateway, because only Gateway API routes get the field "inline".
 	routes := newRouteList(&profileNames{defaultProfile: names.defaultProfile, names: names.names, forGateway: true})
 	// Group the model's routes by rule. A rule with several weighted backends has several adjacent routes.
 	var rules [][]*model.Route
@@ -125,9 +124,11 @@ func encodeValueMatches(j *jsonWriter, field string, values []model.ValueMatch) 
 }
 
 // encodeInlineBodyLimit lets most requests of a route stay in nginx's default location. Normally, a request jumps to the location of its
-// route's profile (its set of proxy settings), which costs time. If that profile differs from the default profile only in the handling of
-// bodies, the jump is unnecessary for a request whose body is small enough. This function then writes the field "inline", with the size of
-// the largest body that the default location can serve.
+// route's profile, which costs time.
+//
+// The jump is unnecessary if the profile differs from the default profile only in how it handles bodies, and the request's body is small.
+// For example, the default location accepts bodies of up to 1 MiB, and the route accepts larger ones. The field "inline" then gets the
+// value 1048576, and only requests whose body is larger or of unknown size have to jump.
 func encodeInlineBodyLimit(j *jsonWriter, profile, defaultProfile model.Profile) {
 	maxBodyBytes := defaultProfile.BodyClass.Bytes() // BodyClass is the limit on the body size that nginx enforces in a location
 	// Reset the body settings in this copy of the profile to their defaults, and then check whether any difference remains.

@@ -21,8 +21,8 @@ const pageKeyPrefix = "setting/rules/"
 const (
 	// maxUnpagedRoutes is the largest number of routes that a host stores without pages.
 	maxUnpagedRoutes = 64
-	// A page ends after a rule whose hash is divisible by averagePageRules. The boundaries thus depend on content,
-	// and inserting a rule does not shift the other pages.
+	// averagePageRules is the average number of rules on a page. A page ends after each rule whose hash is divisible by this number. Because
+	// the boundaries depend on the content, inserting a rule does not shift the other pages.
 	averagePageRules = 32
 	maxPageRoutes    = 256 // A page also ends once it has this many routes.
 )
@@ -47,8 +47,8 @@ type pagedHosts map[model.HostKey]map[*model.Route]*page
 type ruleEncoding struct {
 	pagesByHost pagedHosts    // the pages from earlier models; updated in place
 	names       *profileNames // for encodeRules: caches the names of profiles, which are sets of proxy settings
-	// These two caches let hosts with the same routes share the work. unpagedByFirstRoute is for small hosts, and treats all routes of such a
-	// host as one page. pagesByFirstRoute is for the pages of large hosts.
+	// These two caches let hosts with the same routes share the work. The first is for small hosts, and has all routes of a host in one entry.
+	// The second is for the pages of large hosts.
 	unpagedByFirstRoute map[*model.Route]*page
 	pagesByFirstRoute   map[*model.Route]*page
 }
@@ -126,8 +126,8 @@ func (p *page) isFirstPageOf(routes []*model.Route) bool {
 	if n == len(routes) {
 		return true
 	}
-	// More routes follow the page. cutPage would cut at the same place only if the page ended at a real boundary, and the next route is not a
-	// further variant of the page's last rule.
+	// More routes follow the page, so cutPage might cut later. It would if the page ended only because the host had no more routes, or if the
+	// next route is one more backend of the page's last rule.
 	continuesLastRule := routes[n].Variant.ContinuesRule()
 	return p.endsAtBoundary && !continuesLastRule
 }

@@ -15,23 +15,23 @@ import (
 // its traffic between the first and the second route:
 //
 //	{"routes": [{...}, {...}], "rules": [{"path": "/api", "to": [1, 2], "weights": [90, 10]}]}
-//
-// The type fields is a JSON object with undecoded values. read decodes one of them, and elementAt indexes a list. Both return the
-// zero value if there is no such value. A "pointer" is the key under which nginx stores an object.
 
 // decodedRule is one backend of a Gateway API rule, decoded from the JSON that nginx gets. A rule with several weighted backends gives
 // several decodedRules, which the model calls variants.
 type decodedRule struct {
 	match             model.Match
 	variant           model.Variant // the backend's number, from 1, and its weight; the zero value if the rule has only one backend
-	route             fields        // the JSON that says how the requests are served
+	route             fields        // the JSON object that says how the requests are served; its values are not decoded yet
 	delegatedPrefixes []string      // prefixes that are delegated to other namespaces
 }
 
-// readRules decodes the rules of a host in order. A large host has its rules in separate objects, called pages, which have the same format
-// as a host. load returns the page with a given key. For an Ingress host, the result is empty.
+// readRules decodes the rules of a host in order. For an Ingress host, the result is empty.
+//
+// A large host has its rules in separate objects, called pages, which have the same format as a host. load returns the page that nginx
+// stores under a key (its "pointer").
 func readRules(host fields, load func(pointer string) fields) []decodedRule {
 	var all []decodedRule
+	// read decodes one field of a JSON object, and returns the zero value if the field is missing.
 	for _, hash := range read[[]string](host, fieldPages) {
 		all = append(all, readRules(load(pageKeyPrefix+hash), load)...)
 	}
@@ -42,13 +42,13 @@ func readRules(host fields, load func(pointer string) fields) []decodedRule {
 	for _, rule := range read[[]fields](host, fieldRuleList) {
 		decoded := decodedRule{match: readMatch(rule), delegatedPrefixes: read[[]string](rule, fieldRuleDelegatedPrefixes)}
 		weights := read[[]uint32](rule, fieldWeights)
-		// "to" has one route number per backend, starting at 1. Only a rule with several backends has weights. The loop reuses decoded, and
-		// appends a copy of it for each backend.
+		// Append a copy of decoded for each backend. "to" has their route numbers, starting at 1. Only a rule with several backends has weights,
+		// and its backends are numbered 1, 2 and so on.
 		for i, routeNumber := range read[[]int](rule, fieldRuleTo) {
 			if len(weights) > 0 {
 				decoded.variant = model.Variant{Number: decoded.variant.Number + 1, Weight: elementAt(weights, i)}
 			}
-			decoded.route = elementAt(routes, routeNumber-1)
+			decoded.route = elementAt(routes, routeNumber-1) // the zero value if the index is out of range
 			all = append(all, decoded)
 		}
 	}
@@ -101,8 +101,8 @@ func describeRuleHost(host fields, refs References) []Part {
 		settings := filter.Settings(describeRoute(r.route, refs)).Add("weight", weight, "") // name, value, default
 		settings = settings.Add("stands in for a broken match", filter.OnOff(r.match.Vague), "off")
 		settings = settings.Add("delegated to other namespaces", strings.Join(r.delegatedPrefixes, ", "), "")
-		// describeRoute names the body size limit after the Ingress annotation. For Gateway API routes, the limit comes from a global setting. So
-		// rename it to that setting, and mark it as having its default value.
+		// describeRoute calls the limit on the body size "proxy-body-size", like the Ingress annotation. A Gateway API route gets that limit from
+		// the global setting httpRouteMaxBodySize instead. So rename it, and mark it as a default, because the route has not chosen it.
 		for i := range settings {
 			if s := &settings[i]; s.Name == "proxy-body-size" {
 				s.Name = "httpRouteMaxBodySize"

@@ -90,7 +90,7 @@ func NewState(objects ...*Object) State {
 	return s
 }
 
-// Objects returns all objects, in a new list. An empty State has no chunk in common with s, so unsharedObjects leaves nothing out.
+// Objects returns all objects, in a new list. It asks for the objects that s does not share with an empty State, which are all of them.
 func (s State) Objects() []*Object { return s.unsharedObjects(State{}) }
 
 // unsharedObjects lists the objects in the chunks that s does not share with other.
@@ -139,8 +139,8 @@ func (s State) search(key string) (chunkIndex, index int, found bool) {
 func (s State) EachChange(next State, change func(old, next *Object)) {
 	before := s.unsharedObjects(next)
 	after := next.unsharedObjects(s)
-	// The shared chunks are unchanged, so only these two sorted lists need to be compared. Walk through them together. Objects are compared by
-	// memory address first, which saves most comparisons of keys.
+	// The shared chunks are unchanged, so only these two sorted lists need to be compared. Walk through them together, as in a merge. The same
+	// pointer always has the same key, so testing the pointers first saves most string comparisons.
 	for _, o := range after {
 		// Old objects that sort before o have no counterpart, so they were deleted.
 		for len(before) > 0 && before[0] != o && before[0].Key < o.Key {

@@ -74,8 +74,8 @@ func (p *Plan) addLine(line string) string {
 	}
 	for _, host := range hosts {
 		r := request{method: e.method, scheme: e.scheme, host: host, target: e.target, object: p.objectFor(host, path)}
-		// String hides the query values, so requests that differ only in those get the same key. The prefix keeps these keys apart from those
-		// that p.add stores in the same set.
+		// r.String() hides the query values, so /search?q=a and /search?q=b get the same key, and only the first is kept. p.add stores keys of
+		// its own in p.seen, so the prefix "logged " keeps the two kinds apart.
 		dedupKey := "logged " + r.String()
 		if p.seen[dedupKey] {
 			continue
@@ -98,8 +98,8 @@ func (p *Plan) hostsFor(e logEntry, path string) []string {
 		}
 		return []string{e.host}
 	}
-	// A rule is a host and a path of an Ingress or route. Find the rules that lead to the logged upstream. If there are none, use the names
-	// from --host (p.Hosts), if the user gave any.
+	// A rule is a host and a path of an Ingress or route. Find the rules that lead to the logged upstream, such as "shop-web-80". If there are
+	// none, fall back to the names from --host.
 	rules := p.byUpstream[withoutPort(e.upstream)]
 	if len(rules) == 0 && len(p.Hosts) > 0 {
 		return p.Hosts

@@ -8,8 +8,8 @@ import (
 )
 
 // verdict is the result of comparing the old and the new gateway's responses to one request. Responses are compared by aspect: the status,
-// the certificate, the body, each header, and so on. An aspect has two fields, cause and subject. The cause is the kind of part, and the
-// optional subject says which part of that kind is meant, as in aspect{Header, "Content-Type"} or aspect{Body, ""}.
+// the certificate, the body, each header, and so on. For example, aspect{Header, "Content-Type"} is one header, and aspect{Body, ""} is the
+// body. The first field is called the cause, and the second the subject.
 //
 // Each request is sent several times. An aspect that differs between the old gateway's own responses, such as a request ID, is "noise".
 type verdict struct {
@@ -35,8 +35,8 @@ type finding struct {
 func compareResponses(oldResponses, newResponses []responseSummary) verdict {
 	v := verdict{status: newResponses[0].status}
 	responded := func(a responseSummary) bool { return a.failure == "" }
-	// Compare the certificates, if both gateways have responded. The certificate differs if none of the old gateway's responses had the new
-	// one. The field value is used for comparing, and the field shown is the text for the report.
+	// Compare the certificates, if both gateways have responded. They differ if the old gateway has never presented the new gateway's
+	// certificate. A certificate's value is what is compared, and shown is the text for the report.
 	if i := slices.IndexFunc(oldResponses, responded); i >= 0 && responded(newResponses[0]) {
 		newCertificate := newResponses[0].certificate
 		hasNewCertificate := func(a responseSummary) bool { return responded(a) && a.certificate.value == newCertificate.value }
@@ -69,19 +69,19 @@ func compareResponses(oldResponses, newResponses []responseSummary) verdict {
 // compareFacts compares all aspects of responses that have the same status. A fact describes one aspect of one response. Its field value is
 // compared, and is "" if the response lacks the aspect. Its field shown is the redacted text for the report.
 func (v *verdict) compareFacts(oldResponses, newResponses []responseSummary) {
-	// Collect the aspects that occur in any response. Only the keys of this map are used.
-	all := map[aspect]fact{}
+	// Collect the aspects that occur in any response. Only the keys of the map are used.
+	allAspects := map[aspect]fact{}
 	for _, a := range slices.Concat(oldResponses, newResponses) {
-		maps.Copy(all, a.facts)
+		maps.Copy(allAspects, a.facts)
 	}
-	for _, part := range slices.SortedFunc(maps.Keys(all), aspect.compare) {
+	for _, part := range slices.SortedFunc(maps.Keys(allAspects), aspect.compare) {
 		before := oldResponses[0].facts[part]
 		after := newResponses[0].facts[part]
 		hasOldValue := func(a responseSummary) bool { return a.facts[part].value == before.value }
 		hasOtherValue := func(a responseSummary) bool { return !hasOldValue(a) }
 		lacksAspect := func(a responseSummary) bool { return a.facts[part].value == "" }
-		// An aspect whose value varies on the old gateway is normally noise. The exception is a "lost" aspect, which the old gateway always
-		// sends, and the new gateway does not send at all.
+		// An aspect whose value varies on the old gateway is normally noise. But it still counts as a difference if it is "lost": for example,
+		// the old gateway always sends an ETag, with changing values, and the new gateway sends none.
 		lost := after.value == "" && !slices.ContainsFunc(oldResponses, lacksAspect)
 		// A gateway's built-in error page is not compared, and neither are the headers that belong to it: Content-Type, and the
 		// X-Content-Type-Options that Traefik sends with its 404.

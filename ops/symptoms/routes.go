@@ -22,7 +22,8 @@ const (
 	minErrors     = 5
 )
 
-// maxConditions limits the conditions for faults that do not show in the status code. It bounds the work during an outage of a large site.
+// maxConditions is the length of the list at which FailingRoutes stops adding routes whose faults do not show in the status code. It bounds
+// the work during an outage of a large site.
 const maxConditions = 50
 
 // FailingRoutes returns a health condition for each route with many 5xx responses, or with many other faults, such as aborted responses.
@@ -82,10 +83,11 @@ func conditionForServerErrors(
 			otherCount += float64(summary.Failed)
 		}
 	}
-	// A host of release 0.4 counts errors without recording their reasons, so also count the errors that no refusal explains.
+	// A host of release 0.4 counts errors without recording their reasons, so they are missing from failures. Include in otherCount every
+	// error that no refusal explains.
 	otherCount = max(otherCount, errorCount-refusalCount)
 	switch {
-	case len(refusals) > 0 && !exceedsThresholds(otherCount, otherCount/float64(route.Requests)):
+	case len(refusals) > 0 && !exceedsThresholds(otherCount, otherCount/float64(route.Requests)): // Without the refusals, the route is fine.
 		condition := conditionWithReason(refusals[0], whyClosed)
 		condition.Severity = health.Warning
 		return condition

@@ -38,10 +38,10 @@ Exit codes:
 		return reportUpgrade(cmd, result, err)
 	})
 	cmd.Flags().BoolVar(&force, "force", false, "switch even if the new nginx fails the trial, or lacks a feature that is in use")
-	// proxyCommand has set RunE to run the function above as nginx's user. If root starts the command, that happens in a child process.
-	// upgradeUnit is that RunE, extended to tell systemd about the new nginx.
+	// There are two ways to upgrade. upgradeUnit is for an nginx that systemd runs. It runs the function above as nginx's user, which
+	// proxyCommand has arranged in cmd.RunE, and then tells systemd about the new nginx.
 	upgradeUnit := withMainPIDUpdate(cmd.RunE)
-	// If the daemon runs nginx itself (proxy.mode managed), it must perform the upgrade. Otherwise nginx belongs to its systemd unit.
+	// The other way is for an nginx that the daemon runs itself (proxy.mode managed). The daemon must then perform the upgrade.
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		c, err := cli.LoadConfig(cmd, config.SourceOptional)
 		if err == nil && c.Proxy.Mode == config.Managed {
@@ -58,8 +58,8 @@ Exit codes:
 func withMainPIDUpdate(upgrade runFunc) runFunc {
 	return func(cmd *cobra.Command, args []string) error {
 		if os.Geteuid() != 0 {
-			// Only root may reload the unit. If root started this command, this is the child process. Its parent also runs this wrapper, and reloads
-			// the unit after the child has finished.
+			// Only root may reload the unit. A command that root has started runs itself again as nginx's user, in a child process. That child ends
+			// up here, and leaves the reload to its parent.
 			return upgrade(cmd, args)
 		}
 		pidBefore, beforeErr := nginxproc.MainPID(cmd.Context(), assemble.ProxyUnit)

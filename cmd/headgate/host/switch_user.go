@@ -36,11 +36,12 @@ func (u unit) targetAccount(cmd *cobra.Command) (target account.Account, mustSwi
 	if err != nil {
 		return target, false, err
 	}
-	target, mustSwitch = account.Owner(folders...) // skips folders that are root's or missing; mustSwitch is false if none remains
+	// Find the owner of the first folder that is not root's. mustSwitch is false if both folders are root's or are missing.
+	target, mustSwitch = account.Owner(folders...)
 	switch target.Name {
 	case account.Daemon, account.Proxy:
-		// The owner is one of the users that headgate's package creates. If the unit has a user of its own, as the proxy's unit does, switch to
-		// that user instead. For the other units, u.user is "", so Find finds nobody, and the owner stays the target.
+		// The owner is one of the users that headgate's package creates. The proxy's unit names its own user, so switch to that one. The other
+		// units name none: Find then finds nobody, and the owner stays the target.
 		const noRootPrefix = "" // Find reads /etc/passwd, and not a copy under another root folder.
 		if unitAccount, found := account.Find(noRootPrefix, u.user); found {
 			target = unitAccount

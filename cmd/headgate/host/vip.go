@@ -74,10 +74,11 @@ Exit codes:
 
 // loadVIPConfig loads the configuration for the VIP process. err is set if there is no usable configuration.
 //
-// If the configuration file is invalid, fileErr says why, and c comes from the daemon's copy of the last configuration that it accepted.
-// The daemon has fewer privileges than the VIP process, and must not control that process through this copy. TrustedByVIP therefore takes
-// the keys of the VIP process from a second copy that root has saved or, without one, removes the hook commands. ignoredKeysWarning names
-// the keys that have changed as a result, or is "".
+// If the configuration file is invalid, fileErr says why, and c comes from the daemon's copy of the last accepted configuration.
+//
+// The daemon has fewer privileges than the VIP process, and must not be able to control that process by editing the copy. So TrustedByVIP
+// takes the settings of the VIP process from a second copy, which root has saved. If there is no such copy, it removes the hook commands.
+// ignoredKeysWarning names the settings that it has changed, or is "".
 func loadVIPConfig(cmd *cobra.Command) (c config.Config, ignoredKeysWarning string, fileErr, err error) {
 	c, fileErr, err = configLoader(cmd).ForStart(config.SourceOptional)
 	if fileErr != nil {

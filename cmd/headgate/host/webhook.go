@@ -134,8 +134,9 @@ func (f *webhookFlags) install(cmd *cobra.Command, c config.Config) error {
 	} else if err != nil {
 		return cli.Failed(err)
 	}
-	// The webhook is first registered with initialPolicy, then tested, and then gets finalPolicy. Both default to the policy of the existing
-	// registration. But a new registration or a new address is untested, and so starts with Ignore.
+	// The webhook is registered with initialPolicy, then tested, and then switched to finalPolicy. Without --failure-policy, finalPolicy is
+	// the policy of the existing registration. That existing policy also stays in effect during the test, unless the registration or its
+	// address is new, or the user asks for Ignore.
 	initialPolicy := cluster.Policy()
 	address := cmp.Or(f.address, keys.Address)
 	finalPolicy = cmp.Or(finalPolicy, initialPolicy)

@@ -60,13 +60,14 @@ func (c *Call) Resolve(env *filter.Env) (err error) {
 	if err != nil {
 		return err
 	}
-	settings := c.Callee.Settings // the backend's settings; Proxying has its protocol, and Delivery its TLS settings
+	settings := c.Callee.Settings
 	var protocol model.Protocol
 	if settings.Proxying != nil {
 		protocol = settings.Proxying.Protocol
 	}
 	http2 := c.Callee.HTTP2 || protocol == model.ProtocolGRPC || protocol == model.ProtocolGRPCS
-	backendTLS := filter.ValueOr(settings.Delivery, model.Delivery{}).TLS // nil for a cleartext backend
+	// Delivery holds the backend's TLS settings. backendTLS is nil for a cleartext backend.
+	backendTLS := filter.ValueOr(settings.Delivery, model.Delivery{}).TLS
 	// ShareTLS pushes the TLS settings to the proxy once for all routes, and returns their name. The name is "" for nil.
 	c.To.TLS = delivery.ShareTLS(env, backendTLS)
 	// nginx speaks HTTP/2 to backends only through its gRPC module, so the gRPC protocols stand for any HTTP/2.
@@ -135,8 +136,8 @@ func profile(p model.Protocol) model.Profile {
 	}
 }
 
-// Describe lists the call's settings, each prefixed with the filter's name. Add lists a value that the user has written, with its
-// default as the last argument. AddComputed lists a value that headgate has computed.
+// Describe lists the call's settings, each prefixed with the filter's name. Only the backend is written by the user. headgate computes the
+// other values, which are shown only when they change.
 func (c Call) Describe(name string) filter.Settings {
 	httpVersion := "HTTP/1.1"
 	if c.To.HTTP2 != nil && *c.To.HTTP2 {

@@ -115,7 +115,7 @@ func (l *List) Describe(s filter.Settings, name string) filter.Settings {
 	if l.All {
 		networksID = "all " + networksID
 	}
-	// Add takes the name, the value and the default. The ID is no secret, but AddSecret does what is needed here: its value is compared, but
-	// never shown. AddSecret keeps a value only if it starts with HashPrefix.
+	// The ID is no secret, but it means nothing to users. AddSecret hides it, and still lets a diff notice when it changes. For that, the
+	// value must start with HashPrefix. The last argument of Add is the default value.
 	return s.Add(name, l.String(), "").AddSecret("networks in "+name, filter.HashPrefix+networksID)
 }

@@ -14,25 +14,20 @@ import (
 )
 
 const (
-	// smallSample is a number of requests. It is large enough that a cluster with a share of 10 % gets none of them less than once in a
-	// billion samples.
+	// smallSample is the number of requests with which a step checks which clusters respond. If a cluster has a share of 10 %, the chance that
+	// it gets none of them is below one in a billion.
 	smallSample = 200
 	// longLivedPerCluster is how many connections of each kind, and how many sticky sessions, each cluster gets.
 	longLivedPerCluster = 4
 )
 
-// clients holds the clients that stay active across the steps of the scenario, in which one cluster replaces another.
-// It has steady HTTP load, long-lived connections (conversations), sticky sessions and UDP flows.
-//
-// The scenario embeds clients, and counts their requests and failures in s.current, the result of the running step. Each client sends to a
-// target, which is one way to reach the application: an Ingress (s.ingress), a Gateway API route (s.route), a LoadBalancer Service
-// (s.balancer), or an Ingress with session affinity (s.sticky). s.targets() returns the first three. Each response names its pod and
-// cluster.
+// clients holds the clients that stay active across the steps of the scenario, in which one cluster replaces another. The scenario embeds
+// this struct, and counts the requests and failures in s.current, the result of the running step.
 type clients struct {
-	traffic       []*cnilab.Traffic
-	conversations []*cnilab.Conversation
-	sessions      []session
-	flows         []flow
+	traffic       []*cnilab.Traffic      // steady HTTP load
+	conversations []*cnilab.Conversation // long-lived WebSockets and TCP connections
+	sessions      []session              // sticky sessions
+	flows         []flow                 // UDP flows
 }
 
 // session is a browser that has a sticky cookie.
@@ -53,6 +48,8 @@ func (s *scenario) recordLoadSegment(segment *load.Segment) {
 	}
 }
 
+// startLoad starts steady load on each target. A target is one way to reach the application: through an Ingress, a Gateway API route or a
+// LoadBalancer Service.
 func (s *scenario) startLoad() {
 	for _, to := range s.targets() {
 		s.traffic = append(s.traffic, s.sharedLab.StartLoad(s.loadGeneratorConfig(to)))
@@ -66,8 +63,8 @@ func (s *scenario) stopLoad() {
 	s.traffic = nil
 }
 
-// sample sends requests as fast as the gateway responds, and returns the number of responses from each cluster.
-// The number of requests must be a multiple of 20. A sender gives up after its first failure.
+// sample sends requests as fast as the gateway responds, and counts the responses by the cluster that each of them names. The number of
+// requests must be a multiple of 20, the number of concurrent senders. A sender gives up after its first failure.
 func (s *scenario) sample(to target, requests int) map[string]int {
 	const senders = 20
 	var running sync.WaitGroup
@@ -139,7 +136,7 @@ func (s *scenario) retryUntilEnough(what string, try func() bool) {
 
 // openConversations opens WebSockets and plain TCP connections to a cluster.
 func (s *scenario) openConversations(cluster string) {
-	for _, to := range []target{s.route, s.balancer} {
+	for _, to := range []target{s.route, s.balancer} { // the Gateway API route and the LoadBalancer Service
 		s.retryUntilEnough("connections to "+cluster+" through the "+to.kind, func() bool {
 			conversation := s.sharedLab.StartConversation(to.address, strings.TrimPrefix(to.url, "http://")) // the address and the hostname
 			if conversation.Peer.Cluster != cluster {
@@ -166,7 +163,7 @@ func (s *scenario) openSessions(cluster string) {
 	s.retryUntilEnough("sticky sessions in "+cluster, func() bool {
 		jar, err := cookiejar.New(nil)
 		product.Must(s.t, err)
-		browser := s.sticky
+		browser := s.sticky // the Ingress with session affinity
 		browser.cookies = jar
 		pod, err := s.getOverNewConnection(browser)
 		product.Must(s.t, err)

@@ -18,13 +18,6 @@ import (
 // This file injects faults while the new cluster (green) replaces the old cluster (blue) behind two gateway hosts. Clients send a steady
 // load to the "targets": an Ingress, a Gateway API route and a LoadBalancer Service. They also keep "conversations" open, which are
 // WebSockets and plain TCP connections.
-//
-// The steps use these helpers:
-//   - shift("green=50") runs `headgate clusters shift` to set the clusters' shares of the traffic.
-//   - expectOnly and expectBoth check which clusters respond.
-//   - awaitCluster waits until a cluster's entry in `headgate clusters` meets a condition on both hosts. Its second argument describes
-//     the condition for the failure message.
-//   - awaitServing waits until a cluster has no problem and all its pods respond.
 
 // FailoverTimeout is how long a client waits for a response while blue's nodes die. A slower response counts as a failure.
 const FailoverTimeout = time.Second
@@ -43,8 +36,9 @@ func (s *scenario) addGreenWithWrongKubeconfig() {
 		product.Must(s.t, clientcmd.WriteToFile(*wrong, path))
 		s.reload(host, s.configForBothClusters(host))
 	}
+	// Wait until both hosts show the error in `headgate clusters`. The second argument is only for the failure message.
 	s.awaitCluster(green, "have a problem", func(c clusters.Details) bool { return c.Source.Error != "" && len(c.Problems) > 0 })
-	s.awaitServing(blue)
+	s.awaitServing(blue) // waits until blue has no problem, and all its pods respond
 	if output, err := s.hosts[1].Headgate("clusters", "shift", "green=100"); err == nil {
 		s.t.Fatalf("green cannot be read, but all traffic was shifted to it: %s", output)
 	}
@@ -52,12 +46,12 @@ func (s *scenario) addGreenWithWrongKubeconfig() {
 	const hostname = "blue-goes-on.example.com"
 	s.publishNewHostname(blue, hostname)
 	s.labsByCluster[green].API.Apply(s.t, ingressFor(hostname))
-	s.expectOnly(blue)
+	s.expectOnly(blue) // checks that all new requests go to blue
 }
 
 // emptyGreen scales green down to no pods while it has half of the traffic. An empty cluster must not keep its share.
 func (s *scenario) emptyGreen() {
-	s.shift("green=50")
+	s.shift("green=50") // runs `headgate clusters shift`
 	s.expectBoth(s.targets()...)
 	pods := s.labsByCluster[green].Pods()
 	// The callback runs while the pods are terminating but still respond, so that no request needs to fail.
@@ -71,7 +65,7 @@ func (s *scenario) emptyGreen() {
 	})
 	s.acceptLossOfPods(green)
 	s.expectOnly(blue)
-	// Even as a standby, which gets requests only if the other cluster has no healthy pod, blue must get all requests while green is empty.
+	// A standby gets requests only while the other cluster has no healthy pod. Green is empty, so blue must still get all of them.
 	s.shift("green=100 blue=standby")
 	s.expectOnly(blue)
 
@@ -156,8 +150,8 @@ func (s *scenario) selectPods(cluster, app string) {
 }
 
 // failOver cuts off all of blue's nodes, including its API server. At this point, the gateway still takes its routes from blue, and sends
-// blue 90 % of the traffic.
-// Requests in flight may fail, so the regular load pauses until green has taken over. Connections to green must survive.
+// blue 90 % of the traffic. Requests in flight may fail, so the regular load pauses until green has taken over. Connections to green must
+// survive.
 func (s *scenario) failOver() {
 	s.closeConversations(blue)
 	s.stopLoad()

@@ -58,15 +58,10 @@ type Share struct {
 	Percent  float64 `json:"percent"`
 }
 
-// scenario is the state of one Run. The embedded site holds the gateway hosts (s.hosts), the clusters, and the targets through which
-// clients reach the application, such as s.ingress. The embedded clients keep traffic going across the steps: steady load, long-lived
-// connections ("conversations"), sticky sessions and UDP flows.
-//
-// The steps use three checks. s.sample(target, n) sends n requests, and counts the responses by cluster. s.expectOnly(cluster) checks that
-// only this cluster responds. s.awaitServing(cluster) waits until all of the cluster's pods respond.
+// scenario is the state of one Run.
 type scenario struct {
-	*site
-	clients
+	*site   // the two gateway hosts, the clusters, and the "targets" through which clients reach the application, such as s.ingress
+	clients // traffic that goes on across the steps
 	config  Config
 	result  Result
 	current Step // the step that is running
@@ -120,9 +115,9 @@ func (s *scenario) step(name string, play func()) {
 
 func (s *scenario) serveBlue() {
 	s.startLoad()
-	s.openConversations(blue)
+	s.openConversations(blue) // long-lived WebSockets and TCP connections
 	s.openSessions(blue)
-	s.expectOnly(blue)
+	s.expectOnly(blue) // checks that all new requests go to blue
 }
 
 func (s *scenario) addGreen() {
@@ -130,7 +125,7 @@ func (s *scenario) addGreen() {
 		s.labsByCluster[green].WriteKubeconfig(host.Path(greenKubeconfig))
 		s.reload(host, s.configForBothClusters(host))
 	}
-	s.awaitServing(green)
+	s.awaitServing(green) // waits until all of green's pods respond
 	s.expectOnly(blue)
 	// The pod networks of the two clusters overlap. Adding green must not have moved the hosts' kernel routes away from blue's nodes.
 	for _, host := range s.hosts {
@@ -142,6 +137,7 @@ func (s *scenario) addGreen() {
 func (s *scenario) testGreen() {
 	for _, to := range []target{s.ingress, s.route} {
 		to.cluster = green
+		// sample sends a number of requests, and counts the responses by cluster.
 		if responses := s.sample(to, smallSample); responses[blue] > 0 {
 			s.t.Errorf("%s: the header selects green, but the responses came from %v", to.kind, responses)
 		}
@@ -244,9 +240,10 @@ func (s *scenario) shift(arguments string) {
 	s.run(s.hosts[1], strings.Fields("clusters shift "+arguments)...)
 }
 
-// configForBothClusters returns the host's configuration for reading blue and green. Clients in clusterTestNetworks may select a cluster
-// with a header. Here these are the client machine and the network of the gateway hosts, which run `headgate compare`. A companion is a
-// NodePort Service that headgate creates for pods which it cannot reach in any other way.
+// configForBothClusters returns the host's configuration for reading blue and green.
+//
+// clusterTestNetworks lists the clients that may select a cluster with a header: the client machine, and the gateway hosts, which run
+// `headgate compare`. "companions: true" lets headgate create NodePort Services for pods that it cannot reach in any other way.
 func (s *scenario) configForBothClusters(host *cnilab.Edge) string {
 	return fmt.Sprintf(`
 clusters:

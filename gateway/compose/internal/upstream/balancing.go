@@ -39,20 +39,20 @@ func (st *Stage) balancingOf(service *snapshot.Service, overrides ...*claim.Bala
 	for _, override := range overrides {
 		merged.apply(override)
 	}
-	// A persistent cookie keeps a session on its endpoint for as long as that endpoint exists. It needs a secret key. The assignment changes
-	// the cookie in merged, because cookie is a pointer.
+	// A persistent cookie keeps a session on its endpoint for as long as that endpoint exists. It needs a secret key.
 	if cookie := merged.template.Cookie; cookie != nil && cookie.Persistent && service != nil {
 		cookie.Key = cookieKey(&service.Meta)
 	}
-	// During a migration, headgate and ingress-nginx may serve side by side. With the option IngressNginxHashing, both then send a client to
-	// the same endpoint (SameEndpoints). That works for cookies and for a hash that selects one endpoint. It does not work for a hash that
-	// selects a subset of the endpoints: ingress-nginx forms its subsets in the order of the EndpointSlices, which differs even between its
-	// own pods.
+	// During a migration, headgate and ingress-nginx may serve side by side. With the option IngressNginxHashing, both send a client to the
+	// same endpoint. That works for cookies, and for a hash that selects one endpoint.
+	//
+	// It cannot work for a hash that selects a subset of the endpoints. ingress-nginx forms its subsets in the order of the EndpointSlices,
+	// and that order differs even between its own pods.
 	settings := &merged.template
 	hashesWithoutSubsets := len(settings.Hash) > 0 && settings.Subset == 0
 	canMatchIngressNginx := settings.Cookie != nil || hashesWithoutSubsets
 	settings.SameEndpoints = defaults.IngressNginxHashing && canMatchIngressNginx
-	if !settings.SameEndpoints { // Only matching ingress-nginx needs the binary form of the client IP.
+	if !settings.SameEndpoints { // $binary_remote_addr is hashed in binary form only to match ingress-nginx.
 		settings.Hash = withTextClientIP(settings.Hash)
 	}
 	return merged

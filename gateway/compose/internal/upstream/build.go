@@ -17,9 +17,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// The Stage keeps all upstreams from one build to the next, and rebuilds only the "dirty" ones, whose inputs have changed. For example,
-// a new pod changes an EndpointSlice of shop/cart. The index upstreamsOfService then leads to the upstream for port 80 of that Service,
-// buildUpstream recomputes it, and the result goes into changedUpstreams.
+// The Stage keeps all upstreams from one build to the next, and rebuilds only the "dirty" ones, whose inputs have changed. For example, a
+// new pod changes an EndpointSlice of shop/cart, so only the upstreams of shop/cart are built again.
 
 // upstreamOutput is one upstream of the model and its dependencies. An upstream is a Service port with its "peers", the addresses that
 // get its traffic. Peers are usually pod endpoints, but can also be NodePorts, a cluster IP or external servers.
@@ -43,7 +42,7 @@ func (r Ref) isForURL() bool { return r.Variant == core.ByURL }
 // rebuildDirty rebuilds the upstreams whose inputs have changed, and drops those that are no longer used.
 func (st *Stage) rebuildDirty() {
 	// Find the upstreams that depend on a changed Service, on its endpoints, or on a changed DNS name.
-	maps.Copy(st.Inputs.DirtyEndpoints, st.Inputs.DirtyServices) // Merge both sets of Services, so that one loop handles them.
+	maps.Copy(st.Inputs.DirtyEndpoints, st.Inputs.DirtyServices) // Both sets hold the keys of Services, so one loop can handle them.
 	for key := range st.Inputs.DirtyEndpoints {
 		st.upstreamsOfService.Each(key, func(id model.UpstreamID) { st.dirtyUpstreams[id] = struct{}{} })
 	}
@@ -90,7 +89,7 @@ func (st *Stage) dropUpstream(id model.UpstreamID, out *upstreamOutput) {
 func (st *Stage) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
 	u := &upstreamBuild{Stage: st, cluster: st.homeIndex(), service: st.serviceOf(out.ref), ref: out.ref, id: id}
 	u.followAliases() // Follows ExternalName Services to the Service that has the endpoints.
-	// The settings of the ExternalName Services come first, and the route's own settings last, because later elements override earlier ones.
+	// Later overrides win, so the route's own settings come after those of the ExternalName Services.
 	overrides := slices.Concat(u.aliasSettings, []*claim.Balancing{out.overrides})
 	u.balancing = st.balancingOf(u.service, overrides...)
 	u.collectPeers()
@@ -122,9 +121,9 @@ func (st *Stage) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
 	}
 }
 
-// replaceBackends sets the backends of an upstream to next, and records the differences in st.changedBackends. The first loop puts the old
-// pointer of each unchanged backend into next. The second loop can therefore recognize a new or changed backend by its pointer.
+// replaceBackends sets the backends of an upstream to next, and records the differences in st.changedBackends.
 func (st *Stage) replaceBackends(out *upstreamOutput, next []*reach.Backend) {
+	// Give each unchanged backend its old pointer. The next loop can then recognize a new or changed backend by its pointer.
 	for _, old := range out.backends {
 		if at := slices.IndexFunc(next, old.Equal); at >= 0 {
 			next[at] = old
@@ -271,9 +270,10 @@ func (u *upstreamBuild) addEndpointSlices() {
 	u.choosePeers(port) // Decides between pod IPs and NodePorts.
 }
 
-// endpointSlices returns the slices of the Service. The administrator can apply a Service directly to the edge hosts with `headgate apply`.
-// If the Service has slices that were applied in the same way, the slices from the cluster are ignored, so that tenants cannot add
-// endpoints to it.
+// endpointSlices returns the slices of the Service.
+//
+// The administrator can create a Service and its slices directly on the edge hosts, with `headgate apply`. The slices from the cluster are
+// then ignored, so that tenants cannot add endpoints to that Service.
 func (u *upstreamBuild) endpointSlices() []*snapshot.EndpointSlice {
 	all := u.cluster.slicesByService[u.ref.Service]
 	if !u.ref.isAppliedService() {

@@ -13,10 +13,8 @@ import (
 )
 
 // This file builds an upstream from several clusters. The "home" cluster defines the routes, and the others only contribute endpoints
-// (peers). An upstreamBuild is the state while one upstream is built, and its field balancing.template collects the upstream's settings.
-// Each cluster gets its own upstreamBuild, called a part, which works as it would for a single cluster. The parts are then merged. For
-// example, if the clusters old and new have the weights 90 and 10, the upstream of shop/web lists the pods of both, and the proxy sends a
-// tenth of the requests to the pods in new.
+// (peers). For example, the clusters blue and green have the weights 90 and 10. The upstream of shop/web then lists the pods of both, and
+// the proxy sends a tenth of the requests to the pods in green.
 
 const clustersAnnotation = snapshot.ServicePrefix + "clusters"
 
@@ -34,9 +32,8 @@ func (u *upstreamBuild) clustersServingNamespace() []*snapshot.Cluster {
 
 // whyHomeOnly explains why only the home cluster may serve the upstream, or returns "".
 func (u *upstreamBuild) whyHomeOnly() string {
-	// The annotation is read twice: as raw text from the Service, and from the parsed settings. The raw text is a safety net. A typo in any
-	// annotation makes the parser discard them all, and that must not start sending traffic to other clusters. So any raw value but "all"
-	// counts as an opt-out.
+	// A typo in any annotation makes the parser discard them all, and that must not start sending traffic to other clusters. So besides the
+	// parsed settings, also read the raw text of the Service's annotation. Any value but "all" counts as an opt-out.
 	value, isAnnotated := u.service.Annotations[clustersAnnotation]
 	serviceOptsOut := isAnnotated && value != string(claim.AllClusters)
 	serviceOptsIn := isAnnotated && value == string(claim.AllClusters)
@@ -62,7 +59,7 @@ func (u *upstreamBuild) isCalledByFilters() bool {
 	if u.callerCountByService[u.service.Key] > 0 {
 		return true
 	}
-	// u.service may be the target of an ExternalName Service, for which the upstream was requested. Filters may call it by that name too.
+	// If the upstream belongs to an ExternalName Service, u.service is that Service's target. Filters may call either of the two.
 	requestedService := u.upstreams[u.id].ref.Service
 	return u.callerCountByService[requestedService] > 0
 }
@@ -81,6 +78,7 @@ func (u *upstreamBuild) addPeersOfClusters(servingClusters []*snapshot.Cluster) 
 		// Clients in these networks may pick a cluster with a request header.
 		TestNetworks: objects.ClusterTestNetworks,
 	}
+	// Build each cluster separately, as if it were the only one, and merge these parts.
 	parts := make([]*upstreamBuild, len(servingClusters))
 	for i, c := range servingClusters {
 		share := c.ShareIn(u.service.Namespace)
@@ -93,7 +91,7 @@ func (u *upstreamBuild) addPeersOfClusters(servingClusters []*snapshot.Cluster) 
 	slices.SortStableFunc(u.peers, func(a, b model.Peer) int {
 		return cmp.Compare(precedence(clusters.Shares[b.Cluster]), precedence(clusters.Shares[a.Cluster]))
 	})
-	u.balancing.template.Clusters = clusters
+	u.balancing.template.Clusters = clusters // The template collects the upstream's settings.
 	// A sticky cookie identifies its cluster by a keyed hash. So give the cookie a key if it has none yet.
 	if cookie := u.balancing.template.Cookie; cookie != nil && cookie.Key == "" {
 		keyed := *cookie
@@ -118,7 +116,7 @@ func precedence(share model.ClusterShare) int {
 func (u *upstreamBuild) addHomePeersOnly(servingClusters []*snapshot.Cluster, why string) {
 	for _, c := range servingClusters {
 		if !c.Home {
-			// A part has two results. Its backends list the pods for the daemon to probe, and its peers would get traffic. Take only the former.
+			// Take only the backends, which list the pods for the daemon to probe. Leave out the peers, which would get traffic.
 			u.backends = append(u.backends, u.buildPart(c).backends...)
 		}
 	}

@@ -15,9 +15,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// This file finds the peers (backend addresses) of an upstream whose Service has the type ExternalName. An upstreamBuild is the state
-// while one upstream is built: u.ref names the Service and port, and u.service is that Service. The build does no DNS lookups. It adds a
-// name to u.dnsNames, the daemon resolves it, and a later build finds the result in Inputs.Resolutions.
+// This file finds the peers (backend addresses) of an upstream whose Service has the type ExternalName.
+//
+// The build does no DNS lookups. It adds a name to u.dnsNames, the daemon resolves it, and a later build finds the result in
+// Inputs.Resolutions.
 
 // ServiceMeantBy returns the cluster Service that a DNS name refers to, if any. "web.shop.svc" is certainly the Service shop/web.
 // "web.shop" is ambiguous, because it could also be a public domain. It means the Service only if DNS says that no such domain exists.
@@ -25,10 +26,11 @@ func (st *Stage) ServiceMeantBy(name string) (snapshot.Key, bool) {
 	return snapshot.ServiceForDNSName(name, st.Inputs.Resolutions[name])
 }
 
-// followAliases follows ExternalName Services (aliases) that point to other Services of the cluster, because the edge host's DNS cannot
-// resolve such names. For example, if blog/api has the externalName web.shop.svc, u.service becomes shop/web. The upstream keeps its ID, so
-// its peers still count towards the peer quota of the namespace blog. If the target may not be used, u.service becomes nil, and the
-// upstream gets no peers.
+// followAliases follows ExternalName Services ("aliases") that point to other Services of the cluster, because the edge host's DNS cannot
+// resolve such names. It changes u.service and u.ref, the Service and port from which the upstream is being built.
+//
+// For example, if blog/api has the externalName web.shop.svc, u.service becomes shop/web. The upstream keeps its ID, so its peers still
+// count against the quota of the namespace blog. If the target may not be used, u.service becomes nil, and the upstream gets no peers.
 func (u *upstreamBuild) followAliases() {
 	if u.ref.isForURL() { // The upstream stands for the host of a URL, such as an auth-url, and not for a Service.
 		return
@@ -58,8 +60,8 @@ func (u *upstreamBuild) followAliases() {
 			u.service = nil
 			return
 		}
-		// Keep the alias's load-balancing annotations. In u.aliasSettings, later elements override earlier ones. The first alias of a chain must
-		// win, so each further alias is inserted at the front.
+		// Keep the alias's load-balancing annotations. In a chain a -> b -> target, those of a must win over those of b. Later elements of
+		// u.aliasSettings override earlier ones, so insert each further alias at the front.
 		u.aliasSettings = slices.Insert(u.aliasSettings, 0, u.ServiceAnnotations[u.service.Key])
 		u.service = target
 		u.ref.Service = key
@@ -174,10 +176,10 @@ func (u *upstreamBuild) addAllowedAddresses(addresses []netip.Addr, port uint16)
 		if !u.ref.acceptsFamily(address) { // A TCP or UDP upstream may be limited to IPv4 or IPv6.
 			continue
 		}
-		// The gateway's own addresses are normally denied. But a URL, such as an auth-url, may be allowed to point back at the gateway. Two kinds
-		// of address are then accepted even if they are denied:
-		//   - an address at which clients reach the gateway (IsEdge);
-		//   - the URL's host itself, if that is an IP address. It is then the address of a listener, and may even be a loopback address.
+		// The gateway's own addresses are normally denied. But a URL, such as an auth-url, may have permission to point back at the gateway. Two
+		// kinds of denied address are then accepted:
+		//   - An address at which clients reach the gateway (IsEdge).
+		//   - An IP address that is written in the URL itself. It is then the address of a listener, and may even be a loopback address.
 		isOwnGateway := false
 		if u.ref.MayPointToGateway {
 			urlHost := u.ref.Service.Name // An upstream for a URL stores the URL's host in place of a Service's name.

@@ -46,8 +46,8 @@ func (st *Stage) enforcePeerQuota() {
 	if !quota.demandChanged {
 		return
 	}
-	// This is a shortcut. ShareLimit never limits a namespace while the total demand is at most MaxPerOwner, which is 15/16 of the capacity.
-	// So there is nothing to do then, unless an earlier limit must be lifted. demandChanged stays set, because this check is cheap to repeat.
+	// Shortcut: one namespace may use up to MaxPerOwner, 15/16 of the capacity. If all of them together ask for no more than that, nobody is
+	// limited. There is then nothing to do, unless an earlier limit must be lifted. demandChanged stays set, because this test is cheap.
 	if quota.totalDemand <= fairshare.MaxPerOwner(st.TotalPeers) && len(quota.maxPerUpstream) == 0 {
 		return
 	}

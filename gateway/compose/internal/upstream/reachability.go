@@ -43,17 +43,13 @@ func (st *Stage) SetReachability(table *reach.Table, nodeProblems []reach.Proble
 
 // choosePeers turns the endpoints into peers, the addresses that the proxy connects to: pod IPs or NodePorts. For example, the
 // pod 10.244.1.7:8080 is a peer while this host reaches the pods of its node. Otherwise the node's NodePort takes its place.
-//
-// u is the state while one upstream (a Service port) is built, and u.balancing.template collects the upstream's settings. Package reach
-// makes the choice. Its input is a reach.Backend, which holds the pods of this Service port in one cluster. Users can override the choice
-// with a mode, such as "nodeport", in the annotation headgate.io/reach.
-//
-// u.viaClusterIP is set if the traffic goes to the Service's cluster IP. The peers that are chosen here are then only a fallback.
 func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 	slices.SortFunc(u.endpoints, reach.Endpoint.Compare)
+	// Package reach makes the choice. Its input is a Backend, which holds the pods of this Service port in one cluster. Users can override the
+	// choice with a Mode, such as "nodeport", in the annotation headgate.io/reach.
 	backend := &reach.Backend{Endpoints: u.endpoints, BackendSettings: u.backendSettingsOf(port)}
-	// A companion is a NodePort Service that headgate creates for pods that it cannot reach. It is not needed if the mode "service" sends
-	// the traffic to the cluster IP.
+	// A companion is a NodePort Service that headgate creates for pods that it cannot reach. It is not needed if the mode "service" sends the
+	// traffic to the cluster IP (u.viaClusterIP). The peers that are chosen here are then only a fallback.
 	wantsClusterIP := u.viaClusterIP && backend.Mode == model.ReachService
 	backend.NeedsCompanion = u.Reachability.NeedsCompanion(backend) && !wantsClusterIP
 	u.backends = append(u.backends, backend) // The daemon later plans a network path to these pods.
@@ -61,6 +57,7 @@ func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 	u.unreachable = choice.AllDown // The probes of all peers fail.
 	added := u.addChosenPeers(backend, choice.Peers)
 	if u.needsShortConnectTimeout(choice, added) {
+		// The template collects the upstream's settings. Reconnect is the short connect timeout.
 		u.balancing.template.Reconnect = u.Options.ReconnectTimeout
 	}
 	u.adaptHealthCheck(choice, added)
@@ -72,8 +69,8 @@ func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 // addedPeers summarizes how the peers that addChosenPeers has added are reached.
 type addedPeers struct {
 	nodePortCount int
-	// hasIndirect is set if headgate routes or probes the path to some peer, as it does for a NodePort or for an IP route via a node. The
-	// opposite is reach.WayDirect, which leaves the address to the kernel's routing, as for a pod in the host network.
+	// hasIndirect is set if some peer is reached over a path that headgate manages, such as a NodePort or an IP route via a node. It is false
+	// if the kernel's own routing reaches all peers, as it does for pods in the host network.
 	hasIndirect bool
 }
 
