@@ -54,8 +54,9 @@ func countInstructions(ctx context.Context, r row, target side) (float64, error)
 	if err != nil {
 		return 0, err
 	}
-	// The cost of a collection has two parts. Freeing the garbage is caused by the requests, so all of that is added. The fixed cost is added
-	// only as often as their garbage would have triggered a collection. For example, cycles = 0.05 adds a twentieth of it.
+	// Add what the GC would have cost in normal operation. That has two parts. The first is the work of freeing the requests' garbage. The
+	// second is the fixed cost of each collection, multiplied by the number of collections that this garbage would have triggered. That number
+	// (cycles) is usually a fraction, such as 0.05.
 	costOfFreeingGarbage := gcAfterLoad.instructions - emptyGC.instructions
 	shareOfFixedCost := gcAfterLoad.cycles * emptyGC.instructions
 	instructions += costOfFreeingGarbage + shareOfFixedCost

@@ -94,7 +94,7 @@ func (r *rowResult) startAndMeasure(ctx context.Context, s *stage.Stage, opts op
 // readMemory stores the memory use of each side in r.memory.
 func (r *rowResult) readMemory(ctx context.Context, sides [2]side) error {
 	for i, target := range sides {
-		// The field processes describes the running proxy. Its method of the same name lists the workers, and any master and daemon.
+		// Count all processes of the proxy: the workers, and any master and daemon.
 		pids, err := target.processes.processes(ctx)
 		if err != nil {
 			return err

@@ -8,8 +8,7 @@ import (
 )
 
 // policyFeatures returns the EdgePolicy features whose CPU cost is measured. The baseline gets the same requests on a route without a
-// policy. budget is the highest acceptable ratio of the CPU times, so 1.15 allows 15% overhead. headers are sent with each request,
-// changedHeaders names the headers that the policy adds or changes, and plugin is Lua code that is installed under the name "bench".
+// policy. A budget of 1.15 means that the feature may use 15% more CPU time than that baseline.
 func policyFeatures() []feature {
 	const anyConsumer = 4711 // one of the 10,000 consumers with an API key
 	publicKey, token := signedToken()
@@ -38,7 +37,8 @@ func policyFeatures() []feature {
 			headers: []string{"X-Tenant: acme"}, changedHeaders: []string{"X-Org"}, budget: 1.15,
 		},
 		{
-			key: "plugin_loop", title: "a plugin with a loop, under its budget", // headgate enforces a CPU budget on plugins with loops
+			// headgate limits the CPU time of a plugin with loops. The title refers to that limit, and not to the field budget.
+			key: "plugin_loop", title: "a plugin with a loop, under its budget",
 			policy: `{"plugins": [{"name": "bench", "config": {"tenants": ["a", "acme"]}}]}`,
 			plugin: `return { access = function(r, config)
 				local asked = r:header("X-Tenant")

@@ -13,12 +13,12 @@ import (
 	"headgate/bench/stage"
 )
 
-// This file prints the rowResults. A rowResult holds the measurements of one table row, which compares two proxies ("sides"). Its unit says
-// what is compared:
+// This file prints the results. A rowResult holds the measurements of one table row, which compares two proxies ("sides"). The row's unit
+// says what is compared:
 //   - ratioOfCPU: the candidate's CPU time per request, divided by the base's. The measurements are in the field samples.
 //   - ratioOfInstructions: the same ratio for instructions. The measurements are in the field counts.
 //   - extraInstructions: the candidate's instructions minus the base's, also from counts.
-//
+
 // Each measurement is an array with one value per side, at these indexes.
 const (
 	baseSide      = 0
@@ -120,8 +120,8 @@ func jsonSummary(opts options, results []rowResult) object {
 			counts[measured.key] = measured.instructions()
 			summary["instructions"] = counts
 		}
-		// A row's own key must always have the same unit. So if the flag -instructions has made a row count instructions instead of CPU time, the
-		// row appears only under "instructions".
+		// A key such as metrics_1 must have the same unit in every run. So if the flag -instructions has made a row count instructions instead of
+		// CPU time, the row appears only under "instructions".
 		if measured.hasUsualUnit(opts) {
 			if opts.features || opts.gateway {
 				features[measured.key] = measured.spread()

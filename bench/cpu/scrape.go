@@ -17,10 +17,10 @@ import (
 
 const scrapedHosts = 3000
 
-// scrapeCost implements `make bench-scrape`. It compares the CPU time of a Prometheus scrape with that in headgate 0.4, and checks
-// that both versions report the same series. opts.release is the binary of 0.4, which the code calls "release" or "theirs".
+// scrapeCost implements `make bench-scrape`. It compares the CPU time of a Prometheus scrape in this build ("ours") and in release 0.4
+// ("theirs"), and checks that both report the same series. opts.release is the binary of 0.4.
 func scrapeCost(ctx context.Context, opts options, results *scenarioResults) error {
-	// The target (budget) for both comparisons below is a quarter of the old release's CPU time. The keys are those of the ratios.
+	// In both comparisons below, this build may use at most a quarter of the old release's CPU time.
 	results.budgets = map[string]float64{"cpu_release": 0.25, "ingress_nginx_cpu_release": 0.25}
 	results.notes = []string{
 		fmt.Sprintf("%d hosts and %d Services that have had requests; CPU time of daemon and nginx, with gzip", scrapedHosts, scrapedHosts/2),
@@ -28,7 +28,7 @@ func scrapeCost(ctx context.Context, opts options, results *scenarioResults) err
 	}
 	return errors.Join(
 		// Compare once with the default metrics, and once with the additional metrics of ingress-nginx. addComparison records both CPU times and
-		// their ratio. The key of the ratio joins its first and third argument, as in cpu_release.
+		// their ratio. For "cpu" and "release", the ratio gets the key cpu_release, which the budget above refers to.
 		compareScrapes(ctx, opts, edge.Config{}, func(ours, theirs time.Duration) {
 			results.addComparison("cpu", "CPU time of a scrape", "release", ours, theirs)
 		}),

@@ -30,8 +30,8 @@ type side struct {
 // proxyStarter starts a particular proxy, such as headgate or HAProxy, for a side.
 type proxyStarter func(context.Context, side) (worker, error)
 
-// worker describes a running proxy. Despite its name, it covers all of the proxy's processes. The name comes from the processes whose CPU
-// time is measured: nginx's workers, or the only process of a proxy such as HAProxy.
+// worker describes a running proxy with all its processes. It is named after the processes whose CPU time is measured: nginx's workers, or
+// the only process of a proxy such as HAProxy.
 type worker struct {
 	// pids returns the IDs of the measured processes. It is called before and after each load, because a replaced process invalidates the
 	// sample.
@@ -46,7 +46,7 @@ type worker struct {
 	gateway *edge.Gateway
 }
 
-// processes is like pids, but adds nginx's master and headgate's daemon if the proxy has them.
+// processes returns the IDs of all processes of the proxy: the measured ones, and nginx's master and headgate's daemon if it has them.
 func (w worker) processes(ctx context.Context) ([]int, error) {
 	pids, err := w.pids(ctx)
 	if w.masterPID != 0 {

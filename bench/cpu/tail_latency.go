@@ -26,8 +26,9 @@ const (
 	tailRoundTime = headload.ScrapeInterval
 )
 
-// tailLatency implements `make bench-tail-latency`. It compares the latency percentiles of headgate, while its metrics are scraped and
-// its endpoints change, with an undisturbed HAProxy. The target (budget) for p99.9 is at most twice HAProxy's value.
+// tailLatency implements `make bench-tail-latency`. It compares the latency percentiles of headgate with those of HAProxy. Only headgate is
+// disturbed during the measurement, by scrapes of its metrics and by changes of endpoints. The target (budget) for its p99.9 is at most
+// twice HAProxy's value.
 func tailLatency(ctx context.Context, opts options, results *scenarioResults) error {
 	results.budgets = map[string]float64{"p999_haproxy": 2}
 	results.notes = []string{
@@ -89,8 +90,8 @@ func changeEndpoints(ctx context.Context, target side) error {
 	const interval = time.Second / endpointChangesPerSecond
 	start := time.Now()
 	for i := range int(tailRoundTime / interval) {
-		// Copy a Service's EndpointSlice, which is element 1 of serviceObjects. The copy always has the name "extra", so each write replaces the
-		// previous copy, and takes the extra endpoint away from the previous Service.
+		// Give one Service a second EndpointSlice, with a single endpoint. serviceObjects returns the Service and its EndpointSlice, and the
+		// latter serves as a template. The new slice is always named "extra", so each write also takes it away from the previous Service.
 		slice := target.site.serviceObjects(i % target.site.upstreams)[1]
 		slice["metadata"].(object)["name"] = "extra"
 		unusedIP := target.site.endpointIP(target.site.upstreams, i) // The upstream index is one past the last, so no Service has this IP.

@@ -24,26 +24,26 @@ const (
 	endpointChangesFactor = 30
 )
 
-// measureIngressChanges measures the daemon's CPU time per changed Ingress. In this file, site is the benchmark's Kubernetes API server.
+// measureIngressChanges measures the daemon's CPU time per changed Ingress.
 func measureIngressChanges(
-	ctx context.Context, gateway *edge.Gateway, site *growingCluster, opts options, results *measurements,
+	ctx context.Context, gateway *edge.Gateway, kube *growingCluster, opts options, results *measurements,
 ) (err error) {
 	results.ingressChangeCPU, err = cpuPerChange(ctx, gateway, results, opts.changes, 100*time.Millisecond, func(i int) error {
-		return changeIngressPath(ctx, site, i)
+		return changeIngressPath(ctx, kube, i)
 	})
 	return err
 }
 
 // measureEndpointChanges measures the daemon's CPU time per replaced endpoint.
 func measureEndpointChanges(
-	ctx context.Context, gateway *edge.Gateway, site *growingCluster, opts options, results *measurements,
+	ctx context.Context, gateway *edge.Gateway, kube *growingCluster, opts options, results *measurements,
 ) (err error) {
 	replaceEndpoint := func(i int) error {
-		service := i % site.serviceCount()
+		service := i % kube.serviceCount()
 		if service == 0 { // Each round over the Services needs new addresses, which endpointsOf derives from the generation.
-			site.generation++
+			kube.generation++
 		}
-		return site.SetEndpoints(ctx, serviceName(service), endpointsOf(service, site.generation)...)
+		return kube.SetEndpoints(ctx, serviceName(service), endpointsOf(service, kube.generation)...)
 	}
 	changes := endpointChangesFactor * opts.changes
 	results.endpointChangeCPU, err = cpuPerChange(ctx, gateway, results, changes, 30*time.Millisecond, replaceEndpoint)
@@ -81,8 +81,7 @@ func cpuPerChange(
 	}
 	var pushes uint64
 	// The daemon may still be working on the changes. So poll its status until all routes are served, and it has made at least one push for
-	// every two changes. Usually the first poll passes, and cpuAfter stays as it is. Each poll that fails reads cpuAfter again, and stores any
-	// error of that reading in err. checkSettled also sets pushes, for the division below.
+	// every two changes. Usually the first poll passes.
 	checkSettled := func(now admin.Status) error {
 		pushes = now.Pushes - statusBefore.Pushes
 		checkRouteCount := servesRoutes(results.routes)
@@ -90,7 +89,7 @@ func cpuPerChange(
 		if pushes < uint64(max(1, changes/2)) {
 			pending = fmt.Errorf("%d changes led to %d pushes", changes, pushes)
 		}
-		if pending != nil {
+		if pending != nil { // The daemon is still busy, so its further CPU time must count too.
 			cpuAfter, err = stage.ProcessCPU(gateway.PID())
 		}
 		return pending
@@ -102,8 +101,8 @@ func cpuPerChange(
 }
 
 // changeIngressPath gives the last path of the i-th Ingress a new, unique value.
-func changeIngressPath(ctx context.Context, site *growingCluster, i int) error {
-	ingresses := site.Client.NetworkingV1().Ingresses(cluster.Namespace)
+func changeIngressPath(ctx context.Context, kube *growingCluster, i int) error {
+	ingresses := kube.Client.NetworkingV1().Ingresses(cluster.Namespace)
 	ingress, err := ingresses.Get(ctx, ingressName(i), metav1.GetOptions{})
 	if err != nil {
 		return fmt.Errorf("read ingress %s: %w", ingressName(i), err)
@@ -138,15 +137,15 @@ func (c *growingCluster) churn(ctx context.Context) error {
 }
 
 // addAndDeleteIngress creates an Ingress, and deletes it once it is served. A deletion makes the nginx workers scan all of their state.
-func addAndDeleteIngress(ctx context.Context, gateway *edge.Gateway, site *growingCluster, results *measurements) error {
+func addAndDeleteIngress(ctx context.Context, gateway *edge.Gateway, kube *growingCluster, results *measurements) error {
 	const name = "passing"
-	if err := site.CreateIngress(ctx, cluster.Ingress(name, serviceName(0), "/")); err != nil {
+	if err := kube.CreateIngress(ctx, cluster.Ingress(name, serviceName(0), "/")); err != nil {
 		return err
 	}
 	if err := gateway.Await(ctx, servesRoutes(results.routes+1)); err != nil {
 		return err
 	}
-	if err := site.DeleteIngress(ctx, name); err != nil {
+	if err := kube.DeleteIngress(ctx, name); err != nil {
 		return err
 	}
 	return gateway.Await(ctx, servesRoutes(results.routes))

@@ -137,14 +137,14 @@ func Allocate(in Input) ([]Lease, []problem.Problem) {
 	// Each pass handles all objects, oldest first, before the next pass begins. So a younger object that already uses an address keeps it,
 	// even if an older object requests that address.
 	//
-	// All passes after the first call a.choose, which proposes the best addresses for an object, one per IP family. These passes differ only
-	// in which objects they handle, and which proposals they accept. a.grant reserves the addresses, and marks the request as done.
+	// Each pass after the first calls a.choose, which proposes the best addresses for an object, one per IP family. A pass that accepts the
+	// proposal calls a.grant, which reserves the addresses and marks the request as done. The comments below say what each pass accepts.
 	passes := []func(*request){
 		a.keepCurrent,    // the address that the object already uses
 		a.renewPrevious,  // the address from the last allocation, which may not be in the status yet
 		a.assignExplicit, // the address that the object requests
 		a.assignReleased, // the address that the object had before it was deleted and recreated
-		a.assignAny,      // any suitable address
+		a.assignOrReport, // any suitable address
 	}
 	for _, pass := range passes {
 		for _, r := range requests {
@@ -177,7 +177,7 @@ func (a *allocator) keepCurrent(r *request) {
 	if a.ServesAtOnce(r.Claim) && len(current) == 0 {
 		current = IPsOf(r.previousLease.Served)
 	}
-	// A hostname in the status comes from another controller, such as a cloud's load balancer. So does an address that is not ours.
+	// The status belongs to another controller if it has a hostname, as a cloud's load balancer writes it, or an address that is not ours.
 	r.hasForeignStatus = status.HasHostname
 	for _, address := range current {
 		held, ours := a.recognizeAddress(r, address)
@@ -254,7 +254,7 @@ func (a *allocator) renewPrevious(r *request) {
 // assignExplicit handles the objects that request specific addresses.
 func (a *allocator) assignExplicit(r *request) {
 	if len(r.Addresses.Wanted) > 0 {
-		a.assignAny(r) // Despite its name, assignAny gives such an object only the address that it requests, or reports why it cannot.
+		a.assignOrReport(r)
 	}
 }
 
@@ -269,8 +269,9 @@ func (a *allocator) assignReleased(r *request) {
 	}
 }
 
-// assignAny gives the object any suitable addresses, or reports why that is impossible.
-func (a *allocator) assignAny(r *request) {
+// assignOrReport gives the object the best addresses that it may have, or reports why that is impossible. An object that requests a
+// specific address gets no other.
+func (a *allocator) assignOrReport(r *request) {
 	chosen, err := a.choose(r)
 	if err == nil {
 		a.grant(r, chosen)

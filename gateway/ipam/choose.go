@@ -139,10 +139,10 @@ func (a *allocator) chooseWanted(req *request, wanted netip.Addr) (model.Service
 // chooseFree selects a free address from the first pool that has one.
 func (a *allocator) chooseFree(req *request, family snapshot.Family, pools []*Pool) (model.ServiceAddress, error) {
 	var searchStart uint64
-	// The edge hosts normally agree on an address through the object's status in Kubernetes, and the search starts at the lowest address.
-	// ByHash is set if the hosts share no status, and an object from `headgate apply` (Applied) never has one. The search then starts at a
-	// hash of the object's name, so that all hosts make the same choice independently. Objects with a sharing key hash that key instead, so
-	// that they arrive at the same address.
+	// Normally the search starts at the lowest address, and the edge hosts agree on the result through the object's status in Kubernetes. That
+	// does not work if the hosts share no status (ByHash), or for an object from `headgate apply`, which has none. The search then starts at a
+	// hash of the object's name, so that each host arrives at the same address. Objects that should share an address hash their sharing key
+	// instead.
 	if a.ByHash || req.Meta.Applied() {
 		name := cmp.Or(req.Addresses.SharingKey, req.Key().String())
 		searchStart = uint64(crc32.ChecksumIEEE([]byte(name)))

@@ -55,16 +55,18 @@ func (h History) Merge(other History) History {
 	return merged[:min(len(merged), maxFreed)]
 }
 
-// Record returns the history extended by the addresses that were just released. previous is the last allocation, with one Lease (the set of
-// addresses of one object, unrelated to the Kubernetes kind) for each owner. claims holds the objects that exist now. An address counts as
-// released if it was served for an owner, but is not in that owner's status any more, for example because the owner was deleted.
+// Record returns the history extended by the addresses that were just released. An address counts as released if it was served for an
+// owner, but is missing from that owner's status, for example because the owner was deleted.
+//
+// previous is the last allocation. Each Lease in it lists the addresses of one owner, and has nothing to do with the Kubernetes kind Lease.
+// claims holds the objects that currently exist.
 func (h History) Record(previous []Lease, claims []*claim.Claim) History {
 	inStatus := make(map[claim.Key][]netip.Addr, len(claims))
-	hasNoStatus := map[claim.Key]bool{}
+	neverHasStatus := map[claim.Key]bool{}
 	for _, c := range claims {
 		inStatus[c.Key()] = c.Addresses.Status.Addresses
 		// An object from `headgate apply` is not in the cluster and never has a status. It releases nothing as long as it exists.
-		hasNoStatus[c.Key()] = c.Meta.Applied()
+		neverHasStatus[c.Key()] = c.Meta.Applied()
 	}
 	serial := uint32(1)
 	if len(h) > 0 {
@@ -73,7 +75,7 @@ func (h History) Record(previous []Lease, claims []*claim.Claim) History {
 	var added History
 	for _, lease := range previous {
 		for _, served := range lease.Served {
-			if !hasNoStatus[lease.Owner] && !slices.Contains(inStatus[lease.Owner], served.Address) {
+			if !neverHasStatus[lease.Owner] && !slices.Contains(inStatus[lease.Owner], served.Address) {
 				added = append(added, Freed{Owner: lease.Owner, Address: served.Address, Serial: serial})
 			}
 		}

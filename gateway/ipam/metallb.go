@@ -81,20 +81,21 @@ func (m *MetalLB) addPool(ipPool *snapshot.IPAddressPool) error {
 	if at := slices.IndexFunc(m.Pools, func(p Pool) bool { return p.Overlaps(&pool) }); at >= 0 {
 		return fmt.Errorf("it overlaps pool %s: write each address in one pool", m.Pools[at].Name)
 	}
-	// advertised holds the label selectors for the Services that are announced, by ARP or by BGP. "" matches all Services. First collect the
-	// selectors of the L2Advertisements.
-	var advertised []string
+	// Collect the label selectors of the Services that MetalLB would announce, starting with those of the L2Advertisements. The selector ""
+	// matches all Services.
+	var announcedSelectors []string
 	for _, a := range m.objects.L2Advertisements {
 		if selectsPool(&a.Meta, a.PoolSelection, ipPool) {
-			advertised = append(advertised, selectorsOrMatchAll(a.ServiceSelectors)...)
+			announcedSelectors = append(announcedSelectors, selectorsOrMatchAll(a.ServiceSelectors)...)
 		}
 	}
-	bgpAdvertisements, bgpSelectors := m.convertBGPAdvertisements(ipPool, &pool, advertised)
-	// A BGPAdvertisement is only accepted if its selectors include those of the L2Advertisements. So bgpSelectors covers both kinds.
+	bgpAdvertisements, bgpSelectors := m.convertBGPAdvertisements(ipPool, &pool, announcedSelectors)
+	// convertBGPAdvertisements accepts an advertisement only if it covers the Services of the L2Advertisements too. So the BGP selectors can
+	// replace the list, instead of being added to it.
 	if len(bgpAdvertisements) > 0 {
-		advertised = bgpSelectors
+		announcedSelectors = bgpSelectors
 	}
-	if len(advertised) == 0 {
+	if len(announcedSelectors) == 0 {
 		remedy := "add one"
 		// If headgate lacks the permission to read BGPAdvertisements, that is the more likely cause.
 		at := slices.IndexFunc(m.objects.UnreadableKinds, func(u snapshot.Unread) bool {
@@ -106,12 +107,13 @@ func (m *MetalLB) addPool(ipPool *snapshot.IPAddressPool) error {
 		return errors.New("no L2Advertisement or usable BGPAdvertisement selects it: " + remedy)
 	}
 	// Do not expose a Service that MetalLB would not announce. A Service must match both a selector of the pool and a selector of an
-	// advertisement, so combine each pair with a comma, which means AND. For example, "tier=web" and "lan=yes" give "tier=web,lan=yes".
-	announcesAllServices := slices.Contains(advertised, "")
+	// advertisement. So the pool gets one selector for each such pair, joined by a comma, which means AND. For example, "tier=web" and
+	// "lan=yes" give "tier=web,lan=yes".
+	announcesAllServices := slices.Contains(announcedSelectors, "")
 	if !announcesAllServices {
 		pool.Selectors = nil
 		for _, allowed := range selectorsOrMatchAll(ipPool.ServiceSelectors) {
-			for _, announced := range advertised {
+			for _, announced := range announcedSelectors {
 				both := strings.TrimPrefix(allowed+","+announced, ",") // allowed may be empty
 				pool.Selectors = append(pool.Selectors, Selector(both))
 			}

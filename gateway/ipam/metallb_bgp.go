@@ -28,7 +28,7 @@ import (
 func (m *MetalLB) convertBGPAdvertisements(
 	ipPool *snapshot.IPAddressPool, pool *Pool, arpSelectors []string,
 ) (converted []bgpconfig.Advertisement, serviceSelectors []string) {
-	// Keep the advertisements that select the pool. Drop those for which OnlyDraft is true: they have never had a valid version.
+	// Keep the advertisements that select the pool, except those whose manifest has never been valid (OnlyDraft).
 	poolAdvertisements := slices.DeleteFunc(slices.Clone(m.objects.BGPAdvertisements), func(a *snapshot.BGPAdvertisement) bool {
 		return a.OnlyDraft() || !selectsPool(&a.Meta, a.PoolSelection, ipPool)
 	})
@@ -191,10 +191,9 @@ func convertPeer(source *snapshot.BGPPeer) (bgpconfig.Peer, error) {
 		peer.ASN = peer.LocalASN
 	}
 	if !isUnnumbered {
-		// Allow multihop for every eBGP peer without BFD, even if the BGPPeer does not set ebgpMultiHop. The reason is MetalLB's native BGP mode,
-		// which reaches a distant router without that setting, and such a peer must keep working. A BGPPeer does not say which mode it was
-		// written for. But the native mode has no BFD, so a peer with BFD cannot depend on it. Multihop does no harm if the router is directly
-		// connected.
+		// Allow multihop for every eBGP peer without BFD, even if the BGPPeer does not set ebgpMultiHop. That does no harm if the router is
+		// directly connected. It is needed for peers from MetalLB's native BGP mode, which reaches a distant router without that setting. A
+		// BGPPeer does not say which mode it was written for, but one with BFD cannot be from the native mode, which lacks BFD.
 		mayBeDistant := source.BFDProfile == "" && !peer.IsIBGP()
 		peer.Multihop = source.Multihop || mayBeDistant
 		if source.DisableMultiprotocol { // The session carries only routes in the IP family of the router's address.

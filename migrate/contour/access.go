@@ -17,8 +17,10 @@ import (
 //
 // The conversion must never drop an access check silently. So each input field, a framework.Field, tracks whether it has been read, for
 // example with Text or Bool. If an access setting stays unread, the rules that depend on it (Rule.From) fail closed. A field whose value
-// does not matter must therefore be accepted explicitly, with a method such as AcceptText. Three methods put a field into the migration
-// report: Note adds information, Differs warns that the behavior changes, and FailClosed makes the dependent rules fail closed.
+// does not matter must therefore be accepted explicitly, with a method such as AcceptText.
+//
+// Three methods put a field into the migration report. Note adds information, and Differs warns that the behavior changes. FailClosed also
+// makes the dependent rules fail closed.
 
 // convertAccessControl adds all checks to a rule. h.root is the root HTTPProxy, and r.field is the route's entry in spec.routes. A
 // route's settings override those of its virtual host, so each rule gets its own policies.
@@ -275,11 +277,13 @@ func (c *converter) extensionBackend(spec, server framework.Field) gatewayv1.Bac
 	return backend.BackendObjectReference
 }
 
-// extensionProtocol translates the protocol of an ExtensionService into the form that a service in an HTTPProxy has, because
-// convertBackendProtocol expects that form: "" or "tls" for HTTP/1.1, and "h2c" or "h2" for HTTP/2, each without and with TLS.
+// extensionProtocol returns the protocol of an ExtensionService in the form that convertBackendProtocol expects:
+//
+//   - "" for HTTP/1.1, and "tls" for HTTP/1.1 with TLS
+//   - "h2c" for HTTP/2, and "h2" for HTTP/2 with TLS
 func extensionProtocol(spec, server framework.Field) string {
 	const plainText, withTLS = "", "tls"
-	protocol := cmp.Or(spec.Get("protocol").Text(), "h2") // "h2" is HTTP/2 with TLS, and "h2c" without
+	protocol := cmp.Or(spec.Get("protocol").Text(), "h2")
 	if protocol == "http/1.1" {
 		if spec.Get("validation").Exists() {
 			return withTLS

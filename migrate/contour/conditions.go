@@ -19,8 +19,7 @@ import (
 // An HTTPProxy can include others. For example, if a root HTTPProxy includes a child at the prefix /shop, and the child has a route with
 // the prefix /cart, that route matches /shop/cart.
 //
-// Two types come from hosts.go. A route is one route of an HTTPProxy, and embeds its combined conditions. A host is a virtual host, and its
-// members are the root HTTPProxy and all HTTPProxies that the root includes.
+// A host is one virtual host. Its members are its root HTTPProxy, and all HTTPProxies that the root includes.
 
 // conditions combines the conditions of a route with the conditions of all includes that lead to it.
 type conditions struct {
@@ -138,7 +137,7 @@ func (h *host) resolveRouteOverlaps() {
 	routes := h.routes()
 	byConditions := replaceDuplicateRoutes(routes)
 	for _, r := range routes {
-		r.yieldToPrefixWithSlash(byConditions)
+		r.narrowIfSlashRouteExists(byConditions)
 		r.requireOppositeRoutes(byConditions)
 	}
 }
@@ -153,8 +152,8 @@ func replaceDuplicateRoutes(routes []*route) map[string]*route {
 			winners[r.key()] = r
 			continue
 		}
-		// r is not a real route, but the placeholder that makes the paths of an invalid include fail closed. Another route has exactly these
-		// requests, so the placeholder is dropped, although it comes later.
+		// An invalid include has a placeholder route, which only serves to make its paths fail closed. If an earlier route has the same
+		// conditions, that route keeps the requests, and the placeholder is dropped.
 		if r.invalidInclude {
 			r.replaced = true
 			continue
@@ -168,9 +167,9 @@ func replaceDuplicateRoutes(routes []*route) map[string]*route {
 	return winners
 }
 
-// yieldToPrefixWithSlash turns the prefix /a into an exact match if another route has the prefix /a/. Contour sends all paths below /a/ to
-// that other route. Gateway API does not distinguish the two prefixes, so this route must give up those paths.
-func (r *route) yieldToPrefixWithSlash(byConditions map[string]*route) {
+// narrowIfSlashRouteExists turns the prefix /a into an exact match if another route has the prefix /a/. Contour sends /a to this route, and
+// /a/b to the other one. Gateway API treats the two prefixes as equal, so only an exact match keeps the routes apart.
+func (r *route) narrowIfSlashRouteExists(byConditions map[string]*route) {
 	withSlash := r.conditions
 	withSlash.path += "/"
 	if r.kind == byPrefix && r.path != "" && byConditions[withSlash.key()] != nil {
@@ -212,21 +211,21 @@ func (h *host) keepBarePaths() {
 		if !isPrefixWithSlash || r.field.Get("pathRewritePolicy").Exists() {
 			continue
 		}
-		outer := routeForPath(routes, bare) // the route that gets /a in Contour, such as the route for /
+		bareRoute := routeForPath(routes, bare) // the route that gets /a in Contour, such as the route for /
 		// No extra match is needed if /a has no route, if it has an exact or regex route, or if both routes have the same checks.
-		if outer == nil || outer.kind != byPrefix || outer.accessKey() == r.accessKey() {
+		if bareRoute == nil || bareRoute.kind != byPrefix || bareRoute.accessKey() == r.accessKey() {
 			continue
 		}
-		// Copy the outer route as an exact match for /a. A rewrite or a redirect of the copy must still replace the prefix of the outer route, so
-		// remember that prefix.
-		exact := *outer
+		// Copy the route that gets /a, as an exact match for /a. A rewrite or a redirect in the copy must still replace that route's own prefix,
+		// such as /, so remember that prefix.
+		exact := *bareRoute
 		exact.kind = byExact
 		exact.path = bare
-		exact.originalPrefix = cmp.Or(outer.path, "/")
+		exact.originalPrefix = cmp.Or(bareRoute.path, "/")
 		routes = append(routes, &exact)
-		// Add the new route to the HTTPProxy that defines the outer route.
+		// Add the copy to the HTTPProxy that defines the original route.
 		for _, m := range h.members {
-			if slices.Contains(m.routes, outer) {
+			if slices.Contains(m.routes, bareRoute) {
 				m.routes = append(m.routes, &exact)
 			}
 		}

@@ -28,8 +28,8 @@ const (
 func Product() framework.Product {
 	return framework.Product{
 		Name: "Contour", Command: "contour",
-		// DefinesRoutes marks the kind whose objects become routes. If the converter ignores a field of these kinds, the affected routes fail
-		// closed, because the field might restrict access. Each kind's Harmless lists the fields that are known not to.
+		// The objects of a kind with DefinesRoutes become routes. If the converter ignores a field of any kind in this list, the affected routes
+		// fail closed, because the field might restrict access. Harmless lists the fields that are known to restrict nothing.
 		Kinds: []framework.Kind{
 			{Group: group, Kind: kindProxy, Resource: "httpproxies", DefinesRoutes: true, Harmless: tuningFields()},
 			{Group: group, Kind: kindDelegation, Resource: "tlscertificatedelegations"},
@@ -39,7 +39,7 @@ func Product() framework.Product {
 			{Group: group, Kind: kindContourConfiguration, Resource: "contourconfigurations", Harmless: []string{"spec"}},
 			{Group: group, Kind: kindContourDeployment, Resource: "contourdeployments", Harmless: []string{"spec"}},
 		},
-		// An installation is recognized by its controller name (which has the same prefix as its annotations), class, image or chart.
+		// An installation is recognized by its controller name, class, image or chart. The controller name starts with "projectcontour.io/".
 		Controllers: []string{annotationPrefix}, ClassNameHints: []string{defaultClass},
 		Images: []string{"/contour:", "/contour@"}, Charts: []string{"contour"},
 		AccessControlValues: []string{"configInline", "existingConfigMap"}, // the Helm values that can restrict access
@@ -92,9 +92,9 @@ func convert(conversion *framework.Conversion) {
 	c.AssignInstallations(func(r *framework.Route) string { return classOf(r.Source) })
 	if c.hasGlobalAuth() {
 		for _, installation := range c.OwnInstallations() {
-			// Contour applies globalExtAuth to every route, including future ones. Gateway API's ExternalAuth filter exists only for single rules,
-			// so a route that is added after the migration would lack the check. A Check without a Policy tells the framework that, and the new
-			// Gateway then refuses the hosts that have no route yet.
+			// Contour applies globalExtAuth to every route, including future ones. Gateway API has an ExternalAuth filter only for single rules, so
+			// a route that is added after the migration would lack the check. Tell the framework that there is a gateway-wide Check without a
+			// Policy. It then makes the new Gateway refuse the hosts that have no route yet.
 			installation.AddCheck(&framework.Check{From: c.globalAuth})
 		}
 	}

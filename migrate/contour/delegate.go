@@ -10,9 +10,9 @@ import (
 	"headgate/migrate/framework"
 )
 
-// plainPath matches the leading segments of a path, up to the first segment that an EdgePolicy's `delegate` block would reject: one
-// with a special character, or with only dots. For example, it matches "/shop/" in "/shop/*/cart".
-// In the pattern, a segment is a slash, any number of dots, one allowed character that is not a dot, and then any allowed characters.
+// plainPath matches the part of a path that an EdgePolicy's `delegate` block can hold. That part ends before the first segment that has a
+// special character, or consists only of dots. For example, it matches "/shop/" in "/shop/*/cart". The pattern for one segment is: a slash,
+// optional dots, one allowed character other than a dot, and any further allowed characters.
 var plainPath = regexp.MustCompile(`^(/\.*[\w~@:,=+-][\w.~@:,=+-]*)*(/|$)`)
 
 // maxHostsPerPolicy is the most hosts that the `delegate` block of one EdgePolicy may list.
@@ -29,8 +29,9 @@ const maxHostsPerPolicy = 256
 func (c *converter) delegatePaths(hosts []*host) {
 	entries := map[string][]framework.Map{} // the entries of the `delegate` block, by Gateway
 	add := func(h *host) {
-		// An invalid or duplicate hostname would make the policy invalid, and the whole Gateway would then fail closed. A hostname is a duplicate
-		// if the first loop below has added the host already, or if two roots have it. The routes of such roots already fail closed.
+		// Skip an invalid or duplicate hostname. It would make the policy invalid, and the whole Gateway would then fail closed. Duplicates occur
+		// because both loops below may add the same host, and because two roots may have the same hostname. The routes of such roots already fail
+		// closed.
 		_, err := model.ParseHostName(h.name)
 		isDuplicate := slices.ContainsFunc(entries[h.gateway], func(entry framework.Map) bool { return entry["host"] == h.name })
 		if err == nil && !isDuplicate {
@@ -55,8 +56,7 @@ func (c *converter) delegatePaths(hosts []*host) {
 	for _, name := range slices.Sorted(maps.Keys(entries)) {
 		g := c.Gateway(name)
 		for chunk := range slices.Chunk(entries[name], maxHostsPerPolicy) {
-			// PolicyIn creates an EdgePolicy from a namespace, a source field, a name and a spec. The source field is left empty, so that an error
-			// in one HTTPProxy cannot make the whole Gateway fail closed.
+			// Create the EdgePolicy without a source field. Otherwise an error in that field's HTTPProxy could make the whole Gateway fail closed.
 			g.Policies = append(g.Policies, c.PolicyIn(g.Namespace, framework.Field{}, g.Name+"-paths", framework.Map{"delegate": chunk}))
 		}
 		// Only a Gateway in headgate's own namespace can enforce the delegation on a shared address. For any other Gateway, add a manual
@@ -76,8 +76,8 @@ func (h *host) delegatedPaths() map[string][]string {
 	for _, m := range h.members {
 		path := strings.TrimSuffix(plainPath.FindString(m.conditions.path), "/")
 		granted[path] = append(granted[path], m.proxy.Namespace)
-		// A delegation cannot express an include's conditions on headers or query parameters (valueConditions). Report that at the include that
-		// names this HTTPProxy. It is the last entry of m.includeChain, the includes that lead here from the root.
+		// A delegation covers only paths, so an include's conditions on headers or query parameters (valueConditions) are lost. Report that at
+		// the include that names this HTTPProxy, which is the last one on the way from the root (includeChain).
 		if m.proxy.Namespace != h.root.Namespace && len(m.conditions.valueConditions) > 0 {
 			m.includeChain[len(m.includeChain)-1].Get("conditions").
 				Note("namespace %s is confined to its path, but may now write routes without the other conditions", m.proxy.Namespace)
@@ -115,7 +115,8 @@ func (h *host) namespacesSharingHost() (namespaces []string) {
 			suffix, isWildcard := strings.CutPrefix(name, "*")
 			return isWildcard && strings.HasSuffix(h.name, suffix)
 		}
-		if r.On == nil { // The route was a Gateway API route already. It stays on its own Gateway, so it is not affected.
+		// On lists the generated listeners of a route. It is nil for an original Gateway API route, which stays on its own Gateway.
+		if r.On == nil {
 			continue
 		}
 		// A route without hostnames matches every host.

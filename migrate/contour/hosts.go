@@ -22,7 +22,8 @@ type host struct {
 	// virtualHost is the root's spec.virtualhost.
 	virtualHost framework.Field
 	name        string
-	// gateway is the label that selects the generated Gateway for the host (see gatewayOf). "" selects the default Gateway.
+	// gateway says which generated Gateway serves the host. It is a suffix of that Gateway's name, such as "internal", or "" for the default
+	// Gateway.
 	gateway string
 	// sharedFields lists the root's fields that all routes of the host depend on.
 	sharedFields []framework.Field
@@ -116,10 +117,10 @@ func classOf(o *framework.Object) string {
 	return cmp.Or(fromContourAnnotation, fromKubernetesAnnotation, fromSpec)
 }
 
-// gatewayOf returns the label of the Gateway for an object. Each ingress class gets its own Gateway, because one Contour installation may
-// be private.
+// gatewayOf returns the label of the generated Gateway for an object. This label is a suffix of the Gateway's name, and not a Kubernetes
+// label. Each ingress class gets its own Gateway, because one Contour installation may be private.
 func (c *converter) gatewayOf(o *framework.Object) string {
-	// The label distinguishes the generated Gateways. It is "" for the default class, and "internal" for contour-internal.
+	// The label is "" for the default class, and "internal" for the class contour-internal.
 	class := classOf(o)
 	label := ""
 	if class != defaultClass {
@@ -154,8 +155,7 @@ func (h *host) convert() {
 	tlsListener := h.convertTLSListener()        // nil if the host has no TLS
 	h.addMemberTree(&member{proxy: h.root}, nil) // the root has no ancestors
 	h.resolveRouteOverlaps()                     // handles routes that affect each other, such as two with equal conditions
-	// In Contour, a request for /a does not match the prefix /a/, and goes to another route, such as /. In Gateway API, it does match.
-	// If the two routes have different access checks, add an exact match for /a to the route that had the request in Contour.
+	// The prefix /a/ also matches the path /a in Gateway API, but not in Contour. Keep that from changing the access checks for /a.
 	h.keepBarePaths()
 	if h.root.Get("spec.tcpproxy").Exists() {
 		h.convertTCP(tlsListener)
@@ -180,7 +180,8 @@ func (h *host) addMemberTree(m *member, ancestors []*framework.Object) {
 		child := h.Find(kindProxy, namespace, name)
 		combined := m.conditions.combinedWith(include.Get("conditions"))
 		key := combined.key()
-		addsCondition := key != m.conditions.key() // Includes without conditions all have the same key, but are not duplicates.
+		// Two includes without conditions have the same key, but Contour does not treat them as duplicates.
+		addsCondition := key != m.conditions.key()
 		if addsCondition && slices.Contains(includedKeys, key) {
 			include.Note("an earlier include has the same conditions, so Contour ignores this one")
 			continue
@@ -261,10 +262,10 @@ func (h *host) addRoutes(m *member, tlsListener *framework.Listener) {
 		httpRules = append(httpRules, httpsOnlyRules...)
 		httpsOnlyRules = nil
 	}
-	const nameOfProxy = "" // A route without a name is named after its HTTPProxy.
-	httpRouteName := nameOfProxy
+	const defaultName = "" // A route with this name is named after its HTTPProxy.
+	httpRouteName := defaultName
 	if httpsOnlyRules != nil {
-		secureRoute := addHTTPRoute(nameOfProxy, httpsOnlyRules)
+		secureRoute := addHTTPRoute(defaultName, httpsOnlyRules)
 		h.RedirectToHTTPS(secureRoute, httpsRedirectStatus) // takes the route off the HTTP listener, and adds a redirecting route there
 		httpRouteName = m.proxy.Name + "-insecure"
 	}

@@ -17,12 +17,7 @@ import (
 // convertRoute converts one route of an HTTPProxy into a Gateway API rule. Reading a framework.Field marks it as converted.
 // Field.Note and Field.Differs add a line to the migration report, for harmless and for changed behaviour.
 //
-// h is a root HTTPProxy together with all HTTPProxies that it includes. proxy is the HTTPProxy that defines the route r. r.path is the
-// route's full path, and r.kind says how it matches.
-//
-// An earlier step may have made r an exact match, to keep the behavior of a Contour prefix. r.originalPrefix is then that prefix:
-//   - The prefix /a becomes the exact match /a if another route has the prefix /a/. originalPrefix is /a, the same as the path.
-//   - The route for a prefix such as /api gets an extra exact match for a longer path, such as /api/v1. originalPrefix is /api.
+// h is a root HTTPProxy together with all HTTPProxies that it includes. proxy is the HTTPProxy that defines the route r.
 func (h *host) convertRoute(proxy *member, r *route) *framework.Rule {
 	rule := &framework.Rule{From: []framework.Field{r.field}} // From lists the input fields that the rule is made from.
 	rule.Matches = []gatewayv1.HTTPRouteMatch{r.match()}
@@ -35,8 +30,9 @@ func (h *host) convertRoute(proxy *member, r *route) *framework.Rule {
 
 // preserveStringPrefix keeps Contour's prefix matching, in which /app also matches /apple. Gateway API matches only whole segments.
 func (h *host) preserveStringPrefix(rule *framework.Rule, proxy *member, r *route) {
-	// In Contour, the route for the prefix /app also got /apple. That must still hold if the prefix has become the exact match /app, so that
-	// originalPrefix equals path. It does not apply to an extra exact match, which has never been a prefix.
+	// Only a prefix route gets paths such as /apple. An earlier step may have turned the prefix /app into the exact match /app, because
+	// another route has the prefix /app/. That route still counts as a prefix, and its originalPrefix equals its path. An exact match that an
+	// earlier step has added, such as /api/v1 for the route with the prefix /api, does not count.
 	wasPrefixInContour := r.kind == byPrefix || r.originalPrefix == r.path
 	if !wasPrefixInContour || strings.HasSuffix(r.path, "/") {
 		return
@@ -87,8 +83,8 @@ func (h *host) convertRouteSettings(rule *framework.Rule, r *route) {
 // newPath returns a path modifier that replaces the prefix which the route had in Contour.
 func (r *route) newPath(replacement string) *gatewayv1.HTTPPathModifier {
 	if r.kind != byPrefix {
-		// An exact match cannot replace a prefix, so compute the whole new path. For the exact path /api/v1 with the original prefix
-		// /api, the replacement /internal gives /internal/v1.
+		// An exact match cannot replace a prefix, so compute the whole new path. If an earlier step has derived the exact match from a prefix,
+		// originalPrefix is that prefix. For the path /api/v1 with the original prefix /api, the replacement /internal gives /internal/v1.
 		oldPrefix := cmp.Or(r.originalPrefix, r.path)
 		return framework.ReplacePath(replacement + strings.TrimPrefix(r.path, oldPrefix))
 	}

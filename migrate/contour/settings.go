@@ -22,11 +22,9 @@ type settings struct {
 }
 
 // readSettings reads Contour's global configuration from contour.yaml (in a ConfigMap or in Helm values), from its custom resources,
-// and from its command line. Field.Differs adds a warning to the migration report. CloseAll makes all routes fail closed, and is used
-// if a global access restriction may be missing.
+// and from its command line. CloseAll makes all routes fail closed, and is used if a global access restriction may be missing.
 //
-// A Field is one value of the input. Get follows a dotted path, and Key takes one literal key. Reading a Field, for example with Text or
-// Bool, marks it as converted, and so does MarkConverted. Peek returns the value without marking it, and Unread lists the unmarked fields.
+// A Field is one value of the input. Reading it, for example with Text or Bool, marks it as converted. Peek reads it without marking it.
 func (c *converter) readSettings() {
 	files := c.collectConfigFiles()
 	for _, file := range files {
@@ -43,13 +41,13 @@ func (c *converter) readSettings() {
 // It also reads the other Helm values that matter.
 func (c *converter) collectConfigFiles() (files []framework.Field) {
 	for _, configMap := range c.Objects("ConfigMap") {
-		if file := configMap.Get("data").Key("contour.yaml"); file.Exists() {
+		if file := configMap.Get("data").Key("contour.yaml"); file.Exists() { // Unlike Get, Key does not split its argument at dots.
 			files = append(files, file.YAML())
 		}
 	}
 	for _, values := range c.Values() {
-		// The chart may take contour.yaml from an existing ConfigMap. If the input has no such file, a global access check may be missing. A live
-		// cluster that runs Contour has all its objects in the input, so nothing can be missing there.
+		// The chart may take contour.yaml from an existing ConfigMap. If the input lacks that file, a global access check may be missing. That
+		// cannot happen if the input is a live cluster that runs Contour.
 		existingConfigMap := values.Get("existingConfigMap")
 		if existingConfigMap.Text() != "" && files == nil && !c.RunsInCluster() {
 			c.CloseAll(existingConfigMap, "this ConfigMap is not in the input, and its globalExtAuth may restrict access; add it")
@@ -71,7 +69,7 @@ func (c *converter) readConfigFile(file framework.Field) {
 			continue // These are still unread, because they are converted later, together with each rule. They must not be reported here.
 		}
 		for _, field := range file.Key(key).Unread() {
-			field.Differs("it is not converted")
+			field.Differs("it is not converted") // adds a warning to the migration report
 		}
 	}
 }

@@ -105,9 +105,11 @@ func (w *Writer) eventJob(tracked *trackedEvent, occurrences int) job {
 	}
 	// recurred makes the write increment the count of an existing Event. It is set if the problem has begun again since the last write.
 	//
-	// This host's first write of a Warning is an exception. Suppose that a problem has begun three times, and this host now becomes the
-	// leader. The previous leader has already counted those three times. The exception does not cover a Normal Event, which gets a new
-	// trackedEvent each time the problem ends, so that each of its writes looks like a first one.
+	// It is not set when this host writes a Warning for the first time. For example, a problem has begun three times when this host becomes
+	// the leader. The previous leader has already counted those three times.
+	//
+	// A Normal Event must not be treated that way. It gets a new trackedEvent each time the problem ends, so every write would look like a
+	// first one.
 	hasUnreportedRecurrence := occurrences > 1 && tracked.reportedOccurrences < occurrences
 	isFirstWriteOfWarning := tracked.reportedOccurrences == 0 && tracked.eventType != corev1.EventTypeNormal
 	recurred := hasUnreportedRecurrence && !isFirstWriteOfWarning
@@ -154,7 +156,7 @@ func (w *Writer) writeEvent(ctx context.Context, event *eventsv1.Event, known st
 	}
 	// A previous leader created the Event, or this host did before a restart. Read it, and refresh it only if it is old or has recurred.
 	stored, err = w.readEvent(ctx, event)
-	if apierrors.IsForbidden(err) { // readEvent needs the permission to patch.
+	if apierrors.IsForbidden(err) { // readEvent reads by sending an empty patch, which the role may not allow.
 		return w.createPeriodicEvent(ctx, event, err)
 	}
 	if err != nil {

@@ -57,9 +57,9 @@ func serviceKey(gateway snapshot.Key) snapshot.Key {
 // enqueueServiceChanges queues a sync of a Gateway's Service if the Gateway, the Service or its EndpointSlices have changed. The
 // caller must hold g.lock.
 func (g *gatewayWriter) enqueueServiceChanges(old, next *snapshot.Snapshot) {
-	// invalidate queues a sync if the Service belongs to a Gateway. A sync normally skips the write if the wanted Service equals the last
-	// written one in g.writtenServices. So invalidate also sets that entry to nil. It adds no new entry, because an entry means that the
-	// Gateway has a Service.
+	// invalidate queues a sync if the Service belongs to a Gateway. It also forgets the last written version of the Service, because the sync
+	// would otherwise skip the write as unnecessary. The entry in g.writtenServices stays, with the value nil, because it shows that the
+	// Gateway has a Service. For the same reason, a Gateway without an entry does not get one.
 	invalidate := func(service snapshot.Key) {
 		if gateway, found := g.gatewayByService[service]; found {
 			if g.writtenServices[gateway] != nil {
@@ -94,8 +94,8 @@ func (g *gatewayWriter) enqueueServiceChanges(old, next *snapshot.Snapshot) {
 // wantedService returns the desired Service of a Gateway. It returns nil unless the Gateway is accepted, has spec.infrastructure, and
 // has an accepted listener.
 //
-// computed holds the Gateway, the specs of its listeners, and the Status that headgate has computed for it. all holds the computed statuses
-// of all Gateway API objects, and is needed for the Gateway's ListenerSets.
+// computed holds the Gateway, the specs of its listeners, and the Status that headgate has computed for it. The parameter all has the
+// statuses of all Gateway API objects, and is needed to find the Gateway's ListenerSets.
 func (g *gatewayWriter) wantedService(all *gatewayapi.Statuses, computed *gatewayapi.Status[gatewayv1.GatewayStatus]) *gatewayService {
 	if computed == nil || computed.Shadow { // Shadow means that another controller still owns the Gateway, so headgate writes nothing for it.
 		return nil
@@ -178,11 +178,9 @@ func (g *gatewayWriter) syncService(ctx context.Context, d *Desired, key snapsho
 	}
 	status := gatewayapi.FindStatus(d.Gateways.Gateways, key)
 	want := g.wantedService(d.Gateways, status)
-	// g.writtenServices has an entry for each Gateway for which we maintain a Service. It holds the version that was written last, or nil if
-	// the cluster may differ from that.
-	//
-	// The new version is stored before it is written, on purpose. If someone changes the Service during the write, enqueueServiceChanges sets
-	// the entry to nil. Storing the version afterwards would overwrite that nil, and the change would never be corrected.
+	// Record the wanted Service as the last written version. That deliberately happens before the write. If someone changes the Service during
+	// the write, enqueueServiceChanges sets the entry to nil, to force another write. Storing the version afterwards would overwrite that nil,
+	// and the change would never be corrected.
 	g.lock.Lock()
 	lastWritten, hadService := g.writtenServices[key]
 	if want == nil {

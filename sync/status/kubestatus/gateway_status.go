@@ -85,8 +85,8 @@ func (g *gatewayWriter) updateStatus(
 	if snapshotObject == nil || snapshotObject.Metadata().UID != observed.UID || snapshotObject.Metadata().Generation != observed.Generation {
 		return 0, nil // the desired status was not computed from this generation yet
 	}
-	// Do not repeat a write whose result the watch has not shown yet. That is the case while observed still has the resourceVersion from
-	// before the write. A write that changed nothing leaves the resourceVersion as it is, so there is nothing to wait for then.
+	// Do not repeat a write whose result the watch has not shown yet. For example, the write has turned the resourceVersion 7 into 8, but
+	// observed still has 7. If the write has left the resourceVersion unchanged, there is nothing to wait for.
 	watchLacksLastWrite := observed.ResourceVersion == history.versionBefore && history.versionBefore != history.versionAfter
 	if watchLacksLastWrite && time.Since(history.writtenAt) < callTimeout {
 		return callTimeout, nil
@@ -138,9 +138,9 @@ func hasOutdatedAddresses(snapshotObject snapshot.Object, have *gatewayStatus) b
 	return !slices.Equal(gateway.Status.Addresses, ipAddresses(have.Addresses))
 }
 
-// pollProgrammed asks the host that has the Gateway's address whether it serves this generation. Until that host confirms it, the condition
-// Programmed in want is changed to Pending, and the caller must ask again after pollAfter. postponeWrite tells the caller not to write the
-// Pending status yet.
+// pollProgrammed asks the host that has the Gateway's address whether it serves this generation. Without that confirmation, it sets the
+// condition Programmed in want to False with the reason Pending, and the caller must ask again after pollAfter. If postponeWrite is true,
+// the caller must not write that status yet.
 func (g *gatewayWriter) pollProgrammed(
 	ctx context.Context, query programmed.Request, have, want *gatewayStatus, history *statusHistory,
 ) (pollAfter time.Duration, postponeWrite bool) {
@@ -177,11 +177,11 @@ func (g *gatewayWriter) writeStatus(
 		if observed.ResourceVersion == history.versionAfter {
 			return 0, nil
 		}
-		// Otherwise another writer has overwritten our status, so back off. The count of rewrites starts again at 0 if our last write is long
-		// ago.
+		// Otherwise another writer has overwritten our status, so back off.
 		if delay := history.rewriteDelay(now); delay > 0 {
 			return delay, nil
 		}
+		// Count this rewrite. If our last write was long ago, the earlier conflict is over, and the count stays at 0.
 		if now.Sub(history.writtenAt) < 2*longestRetry {
 			rewrites = history.rewrites + 1
 		}

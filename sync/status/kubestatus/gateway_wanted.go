@@ -78,8 +78,8 @@ func (g *gatewayWriter) desiredStatus(d *Desired, item workItem) *gatewayStatus 
 // The build marks such entries with NoController, so that they are not written.
 func isForShadowedGateway(e statusEntry) bool { return e.Controller == gatewayapi.NoController }
 
-// gatewayAddresses returns the addresses for a Gateway's status. Normally these are the addresses in s, the status that the build has
-// computed. But if OnHosts is set, the Gateway has no IP address of its own, and the list consists of:
+// gatewayAddresses returns the addresses for a Gateway's status. Normally these are the addresses that the build has computed in s. A
+// Gateway with OnHosts has no IP address of its own, and shares those of the Ingresses. Its list consists of:
 //   - the addresses that are published for Ingresses, or if there are none, the addresses of the edge hosts;
 //   - then the addresses in s, which are the DNS names that the Gateway requests.
 func (g *gatewayWriter) gatewayAddresses(s *gatewayapi.Status[gatewayv1.GatewayStatus]) (addresses []gatewayv1.GatewayStatusAddress) {
@@ -159,8 +159,8 @@ func waitingForController(o snapshot.Object, have *gatewayStatus) *gatewayStatus
 	return want
 }
 
-// hasController reports whether the Gateway with this key exists and refers to an existing GatewayClass. It is only asked about objects
-// that headgate does not serve, so true is taken to mean that the controller of that class writes the status.
+// hasController reports whether another controller is responsible for a Gateway that headgate does not serve. It assumes so if the Gateway
+// and its GatewayClass both exist.
 func (g *gatewayWriter) hasController(s *snapshot.Snapshot, key snapshot.Key) bool {
 	gateway, found := g.kinds[gatewayapi.KindGateway].Find(s, key).(*snapshot.Gateway)
 	if !found {
@@ -179,8 +179,8 @@ func parentKindsUnreadable(s *snapshot.Snapshot) bool {
 }
 
 // confirmProgrammed asks the edge hosts that hold the Gateway's addresses whether they really serve it. query names the object and its
-// generation. In want, the function changes each unconfirmed Programmed=True to False with the reason Pending. It reports whether all were
-// confirmed.
+// generation. The object and each of its listeners have a condition Programmed in want. If the hosts do not confirm such a condition, it is
+// changed from True to False, with the reason Pending. The result is true if no condition was changed.
 //
 // It does not ask again about a condition that is already True for this generation and these addresses. That way, a failover causes no
 // status writes.

@@ -44,9 +44,9 @@ type workQueue = workqueue.TypedRateLimitingInterface[workItem]
 // gatewayWriter writes the statuses of Gateway API objects and EdgePolicies, and the Services of Gateways, while this host is the
 // leader. It syncs only objects whose desired or observed state has changed.
 //
-// The embedded Writer provides the leader election, and holds the newest Desired in its field latest. A Desired is a snapshot of the
-// cluster's objects together with the statuses that they should have. One goroutine, dispatch, compares it with the previous Desired
-// and queues the objects that differ. Worker goroutines then write them to the API server.
+// Its input is a Desired: a snapshot of the cluster's objects, together with the statuses that they should have. One goroutine, dispatch,
+// compares the newest Desired with the previous one, and queues the objects that differ. Worker goroutines then write them to the API
+// server. The embedded Writer holds the newest Desired (latest), and runs the leader election.
 type gatewayWriter struct {
 	*Writer
 	kinds     map[string]snapshot.Kind // by name: functions to find and compare the objects of a kind
@@ -131,7 +131,7 @@ func (g *gatewayWriter) dispatch(ctx context.Context) {
 // applyLatest makes the latest desired state the current one, and queues the objects that it affects.
 func (g *gatewayWriter) applyLatest() {
 	next := g.latest.Load()
-	if next.Gateways == nil { // Despite its name, this field holds the statuses of all Gateway API kinds. nil means that none were computed.
+	if next.Gateways == nil { // No statuses were computed for Gateway API objects.
 		return
 	}
 	empty := &Desired{Snapshot: &snapshot.Snapshot{}, Gateways: &gatewayapi.Statuses{}}
@@ -197,8 +197,8 @@ func enqueueStatusChanges[T any](g *gatewayWriter, kind string, old, next []*gat
 		// If the listeners of a Gateway or ListenerSet change, so do the ports of the Gateway's Service. A ListenerSet may have moved to another
 		// Gateway, so look at both the old and the new status.
 		for _, s := range []*gatewayapi.Status[T]{oldStatus, newStatus} {
-			// Parent is an embedded struct that only the statuses of these two kinds have. Its field Gateway is the Gateway itself, or the Gateway
-			// to which the ListenerSet belongs.
+			// Only the statuses of these two kinds have the embedded struct Parent. It provides s.Gateway, which is the Gateway itself, or the
+			// Gateway to which the ListenerSet belongs.
 			isGatewayOrListenerSet := s != nil && s.Parent != nil
 			if isGatewayOrListenerSet && s.Gateway != nil {
 				g.enqueue(workItem{kindGatewayService, s.Gateway.Key})

@@ -34,9 +34,9 @@ const statusForbiddenAdvice = `may not patch ingresses/status: add to the Cluste
 //   - no entry: its status is none of our business.
 type servedHistory map[string]bool
 
-// sameServed reports whether two desired states have the same Ingresses, and serve the same of them with the same classes. That is the
-// usual case, and cheap to check, because an unchanged list of Ingresses is the same slice.
-func sameServed(a, b *Desired) bool {
+// servesSameIngresses reports whether two desired states agree on the Ingresses: which exist, which are served, and with which class. That
+// is the usual case, and cheap to check, because an unchanged list of Ingresses is the same slice.
+func servesSameIngresses(a, b *Desired) bool {
 	if !sorted.SameSlice(a.Snapshot.Ingresses, b.Snapshot.Ingresses) {
 		return false
 	}
@@ -93,8 +93,7 @@ func findIngress(ingresses []*snapshot.Ingress, key snapshot.Key) *snapshot.Ingr
 // ingressStatusJobs returns a write for each Ingress whose status lacks our addresses, or still has them although it should not. The caller
 // must hold w.mu.
 func (w *Writer) ingressStatusJobs(d *Desired, tracker *writeTracker) []job {
-	// w.addresses is published by default, and w.classAddresses overrides it for some Ingress classes. w.ingressesUpToDate is set at the end
-	// of this function, and is reset when the Ingresses or the addresses change.
+	// w.addresses is published by default, and w.classAddresses overrides it for some Ingress classes.
 	hasAddresses := len(w.addresses) > 0 || len(w.classAddresses) > 0
 	if !hasAddresses || w.ingressesUpToDate {
 		return nil
@@ -136,6 +135,7 @@ func (w *Writer) ingressStatusJobs(d *Desired, tracker *writeTracker) []job {
 			return !known || !alive[uid]
 		})
 	}
+	// If nothing is left to write, later calls skip the loop, until the Ingresses or the addresses change.
 	w.ingressesUpToDate = len(jobs) == 0
 	return jobs
 }
@@ -157,8 +157,8 @@ func (w *Writer) statusJob(ingress *snapshot.Ingress, addresses []networkingv1.I
 				return err
 			}
 			w.mu.Lock()
-			// The status of an Ingress that is no longer served has been cleared, so forget the Ingress at once. Waiting to see its empty status
-			// would be risky: its next controller may publish the same addresses, and the watch may skip the empty version. We would then mistake
+			// If this write has cleared the status of an Ingress that is no longer served, forget the Ingress at once, without waiting to see the
+			// empty status. Its next controller may publish the same addresses so soon that the watch skips the empty version. We would then mistake
 			// those addresses for ours, and clear them again.
 			if len(addresses) == 0 && !w.served[ingress.UID] {
 				delete(w.served, ingress.UID)

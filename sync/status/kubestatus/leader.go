@@ -22,8 +22,8 @@ import (
 type leadership struct {
 	mu       sync.Mutex // guards the fields below
 	isLeader bool
-	// wasLeader is read after the shutdown, when isLeader is always false. It tells whether this host was the leader until then, because only
-	// that host may clear the addresses from the statuses. So it is reset when the host loses the Lease, but not when it releases it.
+	// wasLeader tells, after the shutdown, whether this host was the leader until then. Only that host may clear the addresses from the
+	// statuses. Unlike isLeader, it stays true when the host releases the Lease at shutdown. Only losing the Lease resets it.
 	wasLeader bool
 	identity  string // of the current leader
 }

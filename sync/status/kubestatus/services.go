@@ -30,9 +30,9 @@ func (w *Writer) serviceJobs(d *Desired, tracker *writeTracker, now time.Time) (
 	tracker.mu.Lock()
 	defer tracker.mu.Unlock()
 	needsWrite := map[string]bool{} // by Service UID
-	// After a write, the snapshot shows the old status for a moment, and the write must not be repeated. So tracker.serviceWrites maps the
-	// Service's UID to the resourceVersion that it had before the write. unseenWrites collects the entries that still match the snapshot. It
-	// replaces the map after the loop, which drops all other entries.
+	// Right after a write, the snapshot still shows the old status, and the write must not be repeated. To recognize that,
+	// tracker.serviceWrites has the resourceVersion that each Service had before its write. unseenWrites collects the entries that are still
+	// needed, because the snapshot has not caught up. It becomes the new map after the loop.
 	unseenWrites := map[string]string{}
 	for _, lease := range d.AddressAllocations { // A lease lists the addresses that are assigned to one Service or Gateway, its owner.
 		if lease.Owner.Kind != kind.Name || len(lease.Assigned) == 0 {
@@ -65,8 +65,8 @@ func (w *Writer) serviceJobs(d *Desired, tracker *writeTracker, now time.Time) (
 	return jobs, earlier(next, nextExpiry)
 }
 
-// statusIsCurrent reports whether a Service's status has these addresses with the right ipModes. The addresses in directReturn need the
-// mode VIP, and the others should have the mode Proxy. If another controller has written the status, only the first rule is checked.
+// statusIsCurrent reports whether a Service's status has these addresses with the right ipModes. The addresses in directReturn must have
+// the mode VIP. The other addresses must have the mode Proxy, but only in a status that headgate has written.
 func statusIsCurrent(status snapshot.AddressStatus, addresses, directReturn []netip.Addr) bool {
 	// Carried means that the Service has moved here from another cluster. status then shows its addresses from the old cluster, which have not
 	// been written to this one yet.
@@ -79,8 +79,8 @@ func statusIsCurrent(status snapshot.AddressStatus, addresses, directReturn []ne
 	if status.LacksIPMode { // The API server is too old to store modes.
 		return true
 	}
-	// status.VIPModeAddresses lists the addresses with the mode VIP. If it has all of directReturn and is longer, some other address still has
-	// that mode.
+	// status.VIPModeAddresses lists the addresses that have the mode VIP. It should equal directReturn, so check for missing and for extra
+	// addresses.
 	vipModeMissing := slices.ContainsFunc(directReturn, func(a netip.Addr) bool { return !slices.Contains(status.VIPModeAddresses, a) })
 	vipModeLeftOver := status.WrittenByHeadgate && len(directReturn) != len(status.VIPModeAddresses)
 	return !vipModeMissing && !vipModeLeftOver

@@ -214,7 +214,7 @@ func parseAddresses(list []string) ([]networkingv1.IngressLoadBalancerIngress, e
 func (w *Writer) Update(d Desired) {
 	w.mu.Lock()
 	before := w.latest.Swap(&d)
-	servedChanged := before == nil || !sameServed(before, &d) // whether anything about the served Ingresses has changed
+	servedChanged := before == nil || !servesSameIngresses(before, &d) // whether anything about the served Ingresses has changed
 	if servedChanged {
 		w.served.update(&d)
 		w.ingressesUpToDate = false

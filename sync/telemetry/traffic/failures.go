@@ -21,8 +21,8 @@ const (
 	// the time to look it up.
 	recentSteps = 30
 	recentTime  = recentSteps * stepSeconds * time.Second
-	// maxRemembered limits the size of each map in failureHistory. Routine failures, such as requests that match no route, get a new entry in
-	// the routes map only while it is less than half full. So there is always room for real faults.
+	// maxRemembered limits the size of each map in failureHistory. Routine failures, such as requests that match no route, may fill only half
+	// of failureHistory.routes. So there is always room for real faults.
 	maxRemembered = 10_000
 	// listedFailures is the maximum length of Traffic.Failures.
 	listedFailures = 50
@@ -35,7 +35,8 @@ type failureGroup struct {
 	Route  string         `json:"route"`  // the label of the route
 	Reason failure.Reason `json:"reason"`
 	Count  uint32         `json:"count"`
-	// Endpoints is the set of backend addresses at which the requests failed. It is set only if the reason is a fault (see class).
+	// Endpoints is the set of backend addresses at which the requests failed. It is set only for faults, and so is empty for a routine failure
+	// such as a 404, and for a deliberate refusal.
 	Endpoints map[string]bool `json:"endpoints"`
 	// Overflow marks a group that sums up the failures that did not fit into the worker's table. Their routes are unknown.
 	Overflow bool            `json:"overflow"`
@@ -259,8 +260,8 @@ func mergeFailures(hosts []*hostStats, routes map[string]*total) (list []failure
 			sums[k] = s
 		}
 	}
-	// So far, Requests lacks the hosts on which the route has not failed, because they sent no summary for it. routes has the total of all
-	// hosts, but only for the top routes. Use that total where it is known.
+	// A host sends no summary for a route that has not failed there, so the sums of Requests lack that host's requests. routes has the total
+	// of all hosts, but only for the top routes. Use that total where it is known.
 	requests := map[RouteKey]uint64{}
 	for label, sum := range routes {
 		requests[ParseLabel(label)] = uint64(sum.Requests)

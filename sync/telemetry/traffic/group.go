@@ -110,8 +110,9 @@ func (m *Meter) statsResponse(request statsRequest) group.Message[statsHeader] {
 			response.Head.StepCount++
 		}
 	}
-	var headBytes int                                      // the size of the variable parts of the JSON header
-	response.Head.Failures, headBytes = m.sharedFailures() // the summaries of failed requests that other hosts get to see
+	// Add the summaries of failed requests. headBytes is their size in JSON, which leaves less room for the routes.
+	var headBytes int
+	response.Head.Failures, headBytes = m.sharedFailures()
 	m.appendTopRoutes(&response, request.RouteLimit, currentStep, headBytes)
 	return response
 }
