@@ -45,7 +45,7 @@ const (
 	greenPod = "{addresses: [10.2.0.1]}"
 )
 
-// These are the positions of the clusters in the lists that the Manager reports. newEdgeHost configures them in the opposite order.
+// blueIndex and greenIndex are the positions of the clusters in the lists that the Manager reports. In the configuration, green is first.
 const blueIndex, greenIndex = 0, 1
 
 // edgeHost is a gateway host with a Manager, but without API servers. The Manager reads green's endpoints from a cache file instead.
@@ -157,6 +157,7 @@ func TestAShiftReachesTheGroupAndSurvivesARestart(t *testing.T) {
 
 func TestTheLaterShiftWinsAfterAPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		// Neither host has a partner yet, which simulates a network partition.
 		a := newEdgeHost(t, "a", greenPod)
 		b := newEdgeHost(t, "b", greenPod)
 		b.shiftToGreen(t, 10)
@@ -294,12 +295,13 @@ func TestAHostThatMissedTheWholeMoveLearnsItsResult(t *testing.T) {
 		b.partner = a
 		b.exchange(t.Context())
 		r := b.Record()
-		defaultShares := r.sharesIn("", b.config.Clusters) // "" selects no particular namespace
+		defaultShares := r.sharesIn("", b.config.Clusters) // "" asks for the shares of namespaces that have no shift of their own
 		if r.Home != "green" || defaultShares["blue"].InUse() {
 			t.Errorf("the host returns to blue: %+v", r)
 		}
 
-		a.configure(&a.config) // adding the clusters again starts a new migration with the configured weights
+		// Host a gets the list of clusters back. That starts a new migration, in which green has no traffic yet.
+		a.configure(&a.config)
 		a.wantGreenWeight(t, 0)
 	})
 }

@@ -48,7 +48,8 @@ func expectProblem(t *testing.T, result Result, text string) {
 func TestKeysReachTheirSettings(t *testing.T) {
 	// Each key must change exactly one setting. The columns are: ConfigMap key | value | setting in headgate.yaml | expected value.
 	// The last column is omitted if it equals the second.
-	// In the row of log-format-upstream, the quotes join two nginx strings, \t becomes a tab, and the GeoIP variable becomes "-".
+	// In the row of log-format-upstream, the quotes in $status' 'ok only join two nginx strings, so they disappear. \t becomes a tab.
+	// $geoip2_city becomes "-", because headgate does not have that variable.
 	const table = `global-auth-request-redirect|$request_uri|globalAuth.requestRedirect
 		global-auth-signin|https://a.test/start|globalAuth.signin
 		global-auth-signin-redirect-param|next|globalAuth.signinRedirectParam
@@ -178,10 +179,9 @@ func TestWrongValuesGiveAValidConfiguration(t *testing.T) {
 
 // An invalid access restriction must not be ignored. The valid entries of a list still apply. An allow-list without any valid entry becomes
 // 0.0.0.0/32, which matches no client.
-//
-// That substitute must not be saved as a last good value. To check this, each case passes its last good values on to the next. The second
-// case has an invalid entry too, so a saved 0.0.0.0/32 would replace its list.
 func TestInvalidRestrictionWithoutLastGoodValueFailsClosed(t *testing.T) {
+	// Each case passes its last good values on to the next. That checks that 0.0.0.0/32 is not saved as a last good value. If the first case
+	// saved it, it would replace the partly invalid list of the second case.
 	var lastGood Kept
 	for _, c := range []struct{ key, value, setting, want string }{
 		{"whitelist-source-range", "10.0.0.0/33", "ingressDefaults.allowlistSourceRange", "[0.0.0.0/32]"},
@@ -197,6 +197,7 @@ func TestInvalidRestrictionWithoutLastGoodValueFailsClosed(t *testing.T) {
 		}
 		lastGood = result.Kept
 	}
+	// An invalid key of the global authentication makes that authentication fail closed. Here, the snippet is not supported.
 	result := applyData(data{globalAuthURL: "http://a.test/", "global-auth-snippet": "deny all;"}, Kept{})
 	if !result.Config.GlobalAuth.Closed {
 		t.Error("global authentication does not fail closed although its snippet is invalid")

@@ -125,7 +125,8 @@ func TestOnlyChangedObjectsGetNewPointers(t *testing.T) {
 		t.Error("an earlier model was changed, or the new one was not")
 	}
 
-	// Change the paths of host 5, and point them to the Service of host 7. The Ingress keeps its own name.
+	// Change the paths of host 5, and point them to the Service of host 7. appIngress names the Ingress after that Service, so restore the
+	// Ingress's own name.
 	again := touched
 	again.Ingresses = withReplaced(touched.Ingresses, 5, appIngress(key, 5, "/new/%d"))
 	again.Ingresses[5].Key = s.Ingresses[5].Key
@@ -199,11 +200,6 @@ func TestLastGoodOverRestart(t *testing.T) {
 
 // A Service's annotations and a Secret for backend TLS become invalid. After a restart, their last good versions must still be used, even
 // if the Secret is missing.
-//
-// The Ingress has a regex path, which a restarted Builder cannot serve until the proxy has validated the regex. So its first build needs
-// neither the Service nor the Secret. It must not forget their last good versions because of that.
-//
-// A new Service with the same name but another UID must not inherit the old annotations.
 func TestLastGoodServiceAndSecretSurviveRestart(t *testing.T) {
 	snapshotWith := func(manifests string) *snapshot.Snapshot {
 		t.Helper()
@@ -253,6 +249,8 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a-z]+", pathType: Impl
 	if again := builder.PersistentState(); !again.Equal(kept) {
 		t.Error("PersistentState returned a different state although nothing changed")
 	}
+	// The Ingress has a regex path, which a restarted Builder cannot serve until the proxy has validated the regex. So its first build uses
+	// neither the Service nor the Secret. The Builder must still remember their last good versions for the second build.
 	for name, s := range map[string]*snapshot.Snapshot{"broken": broken, "missing": snapshotWith(service("u1", "best"))} {
 		restarted := compose.New(composetest.Defaults())
 		restarted.Restore(kept)
@@ -264,6 +262,7 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a-z]+", pathType: Impl
 			t.Errorf("%s: kept after the restart: %+v", name, got)
 		}
 	}
+	// A new Service with the same name but another UID must not inherit the old annotations.
 	restarted := compose.New(composetest.Defaults())
 	restarted.Restore(kept)
 	recreated := buildWithRegexes(restarted, snapshotWith(service("u2", "best")+certificate))

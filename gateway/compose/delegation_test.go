@@ -16,7 +16,8 @@ import (
 // These tests cover path delegation: an EdgePolicy says which namespaces may serve which paths of a hostname. The namespace p belongs to
 // the platform's administrator, and a, b and pay belong to teams.
 
-// teamPaths is the policy that most tests use. For example, it gives /blog to the namespace a, but /blog/pay to the namespace pay.
+// teamPaths is the policy that most tests use. For example, it gives /blog to the namespace a, but /blog/pay to the namespace pay. "a*"
+// stands for all namespaces whose names begin with "a".
 const teamPaths = "delegate: [{host: x.example, paths: {/blog: [a], /blog/pay: [pay], /shop: [a*], /pkg.Blog: [a]}}, " +
 	"{host: '*.example', paths: {/: [a]}}]"
 
@@ -56,9 +57,9 @@ func TestAMatchOutsideItsDelegatedPathsIsNotServed(t *testing.T) {
 		{"HTTPRoute", "x.example", "{path: {value: /blog/pay/x}}", "/blog/pay/x"},
 		{"HTTPRoute", "x.example", "{path: {type: Exact, value: /blog/%70ay}}", "/blog/pay"},
 		{"HTTPRoute", "x.example", "{path: {value: /blog/%2e%2e/admin}}", "/admin"},
-		// A regex needs the delegation of the whole directory in which all its matches are certain to lie. The first regex could also match
-		// /blog/pay. The others could match outside /shop/, or use syntax that makes this hard to rule out, so they need the delegation of "/".
+		// A regex counts as covering everything below the last slash of its literal prefix. So this one covers /blog/, including /blog/pay.
 		{"HTTPRoute", "x.example", regex("/blog/.*"), "/blog/pay"},
+		// These regexes could match outside /shop/, or use syntax that makes this hard to rule out. So each counts as covering "/".
 		{"HTTPRoute", "x.example", regex("/shop.*"), "/"},
 		{"HTTPRoute", "x.example", regex("/shop/?x"), "/"},
 		{"HTTPRoute", "x.example", regex("/shop/a|/admin"), "/"},
@@ -164,8 +165,8 @@ func TestACMEChallengePathNeedsDelegation(t *testing.T) {
 	expectListenerPaths("/blog")
 }
 
-// An older Ingress normally wins a hostname against an HTTPRoute. It must not bypass delegation in this way if the Gateway is in
-// headgate's own namespace.
+// If an Ingress and an HTTPRoute claim the same hostname, the older object normally wins. That would let an older Ingress bypass
+// delegation. So the HTTPRoute keeps a delegated hostname, provided that its Gateway is in headgate's own namespace.
 func TestTheAdministratorsGatewayKeepsADelegatedHostFromOlderIngresses(t *testing.T) {
 	for _, c := range []struct {
 		name, headgateNamespace, ingressHost, ingressNamespace string
@@ -207,6 +208,7 @@ func TestTheAdministratorsGatewayKeepsADelegatedHostFromOlderIngresses(t *testin
 			if got != want {
 				t.Errorf("%s, %s: the route keeps its host: %t, want %t\n%s", c.name, step, got, want, problems)
 			}
+			// A problem is required only if the Ingress names x.example itself, and not for the wildcard Ingress.
 			wantProblem := want && c.ingressHost == "x.example"
 			if wantProblem && !strings.Contains(problems, "an Ingress needs the whole host") {
 				t.Errorf("%s, %s: no problem tells the Ingress why it is not served:\n%s", c.name, step, problems)
@@ -215,6 +217,7 @@ func TestTheAdministratorsGatewayKeepsADelegatedHostFromOlderIngresses(t *testin
 		expectRouteKeepsHost("at first", c.routeKeepsHost)
 		w.Spec("EdgePolicy p/paths", "delegate: [{host: x.example, paths: {blog: [a]}}]")
 		expectRouteKeepsHost("while the policy is invalid", c.routeKeepsHost)
+		// If the Ingress's namespace may serve the whole hostname, the older Ingress wins as usual.
 		w.Spec("EdgePolicy p/paths", "delegate: [{host: x.example, paths: {/: [a, b, pay]}}]")
 		expectRouteKeepsHost("with all paths delegated", false)
 		w.Spec("EdgePolicy p/paths", teamPaths)

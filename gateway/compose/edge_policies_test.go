@@ -140,7 +140,8 @@ func TestAllChecksApplyAndTheMostSpecificBlockWins(t *testing.T) {
 	for _, status := range r.Policies {
 		users = append(users, status.Users)
 	}
-	// Users counts the objects that reference or inherit a policy. The numbers are those of a/edge, a/route, a/rule and p/base.
+	// Users counts the objects that reference or inherit a policy. The list is in the order a/edge, a/route, a/rule, p/base. For example, the
+	// two users of a/edge are the Gateway and its HTTPRoute.
 	if !slices.Equal(users, []int{2, 1, 1, 2}) {
 		t.Errorf("the policies have %v users", users)
 	}
@@ -191,7 +192,8 @@ func TestLastGoodVersionOfAPolicy(t *testing.T) {
 	const served = "/ breaker:a/p clients:a/p"
 	const invalidBreaker = "breaker: {pause: soon}"
 	// Each case maps the edited spec to the expected route. Every edit is invalid, including the empty spec. Only the first edit certainly
-	// leaves access control unchanged. In the second and third, the "allow" inside breaker may be a check with wrong indentation.
+	// leaves access control unchanged, so all others close the route. That includes the second and the third: their "allow" inside breaker
+	// could be an access check that was indented by mistake.
 	for edit, want := range map[string]string{
 		officeOnly + ", " + invalidBreaker:                       served,
 		officeOnly + ", breaker: {pause: 1m, allow: [{}]}":       "/ closed",
@@ -241,7 +243,7 @@ func TestABrokenObjectNeverLosesAPolicy(t *testing.T) {
 		w.Restart()
 		w.expectRoutes("/ " + c.wantRoute)
 
-		// Repeat the edit with an HTTPRoute.
+		// Repeat the edit with an HTTPRoute. In every case, all its routes must end up with the policy p.
 		w.Put("Ingress a/i", nil)
 		w.putGateway("")
 		w.putWithPolicies("HTTPRoute a/r", c.policyBefore, "parentRefs: [{name: edge}], rules: [{"+toApp+"}]")
@@ -302,7 +304,7 @@ func TestChecksBlockTCPAndPassthrough(t *testing.T) {
 	// TLS passthrough needs an HTTPS listener. Its address does not matter here.
 	w.Options.Listeners = append(w.Options.Listeners, model.Listener{Scheme: model.HTTPS, Address: w.Options.Listeners[0].Address})
 	w.Spec("EdgePolicy a/check", officeOnly)
-	w.Spec("EdgePolicy a/fast", "breaker: {pause: 1m}")
+	w.Spec("EdgePolicy a/fast", "breaker: {pause: 1m}") // a policy without a check
 	for _, c := range []struct {
 		gatewayPolicy, routePolicy string
 		served                     bool
@@ -333,7 +335,7 @@ func TestChecksBlockTCPAndPassthrough(t *testing.T) {
 func TestPoliciesAmongOtherIngresses(t *testing.T) {
 	w := newPolicyWorld(t)
 	w.Spec("EdgePolicy a/check", officeOnly)
-	w.Spec("EdgePolicy a/fast", "breaker: {pause: 1m}")
+	w.Spec("EdgePolicy a/fast", "breaker: {pause: 1m}") // a policy without a check
 	// A canary with a check gets requests only if the main Ingress has that check too.
 	w.putIngress("a/main", "/", "fast")
 	w.putIngress("a/canary", "/", "check", "canary: 'true'", "canary-weight: '50'")
@@ -361,6 +363,7 @@ func TestALimitIsNoSubstituteForAnotherCheck(t *testing.T) {
 	w.Spec("EdgePolicy a/limit", "limits: [{requests: 5, per: second, by: address}]")
 	w.Spec("EdgePolicy a/check", officeOnly)
 	w.putIngress("a/main", "/", "")
+	// The canary a/next restricts access with a snippet. a/main has only the rate limit, so the canary must get no requests.
 	w.putIngress("a/next", "/", "", "canary: 'true'", "canary-weight: '50'", "configuration-snippet: 'deny all;'")
 	w.expectRoutes(limited)
 	w.expectProblems("the canary gets no requests")

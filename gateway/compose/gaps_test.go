@@ -32,9 +32,10 @@ const (
 // worldWithSharedPorts returns a test cluster in which the Gateway a/edge shares the ports 80 and 443 with Ingresses.
 func worldWithSharedPorts(extraGatewaySpec ...string) *composetest.World {
 	w := composetest.NewWorld()
-	w.Options.Addresses.Pools = nil
+	w.Options.Addresses.Pools = nil // without an address pool, the Gateway uses the address of the Ingresses
 	w.Options.Listeners = append(w.Options.Listeners, model.Listener{Scheme: model.HTTPS, Address: netip.MustParseAddrPort("0.0.0.0:443")})
-	certificate := composetest.Certificate(composetest.CertificateSpec{DNSNames: []string{"a.test"}, CA: "too"}) // includes ca.crt
+	// CA: "too" adds a ca.crt to the Secret, so that the Secret can also verify client certificates.
+	certificate := composetest.Certificate(composetest.CertificateSpec{DNSNames: []string{"a.test"}, CA: "too"})
 	w.Put("Secret a/tls", certificate)
 	for _, namespace := range []string{"a", "b"} {
 		w.Spec("Service "+namespace+"/web", "ports: [{port: 80}]")
@@ -107,8 +108,8 @@ func TestListenerClientCertificatesApplyToDrafts(t *testing.T) {
 	route.Draft = route // an identical draft must not change the result
 	wantClosed(t, w, "site prefix /admin on port 443")
 
-	// Replace the Gateway by a version without client certificates, and keep the previous version as its draft. Set the draft after Put, which
-	// resets the object's metadata.
+	// Next, only the draft of the Gateway requires client certificates. The last good version comes from a second cluster, whose Gateway does
+	// not require them. Set Draft after Put, because Put resets the object's metadata.
 	lastGood := *worldWithSharedPorts().Snapshot.Gateways[0]
 	draft := w.Snapshot.Gateways[0]
 	w.Put("Gateway a/edge", &lastGood)
@@ -160,6 +161,7 @@ func TestADraftOfAGatewayWithdrawsNamespaces(t *testing.T) {
 		gateway(c.lastGood).Metadata().Draft = draft
 		putRoute(w, "a/one", "", "a.test", "/")
 		putRoute(w, "b/one", "", "b.test", "/")
+		// Each route has its own hostname, so the model has one host for each admitted route.
 		if r := w.Build(); len(r.Model.Hosts) != c.routes {
 			t.Errorf("%+v: want %d admitted routes, got\n%s", c, c.routes, composetest.Dump(r))
 		}

@@ -22,11 +22,9 @@ import (
 // These tests build the proxy's routes from several Ingresses that share one host, and check which Ingress gets a request. ourIngresses()
 // makes the Builder accept the Ingress class "us".
 //
-// The annotations use-regex and rewrite-target also affect the other Ingresses of the host, by turning their paths into regexes. For
-// example, the Prefix /about then also matches /ABOUT-us. Only the older paths of other namespaces keep their normal matching.
-//
-// Two annotations serve as deliberate mistakes: an auth-url that names the missing Service missing.a.svc, and load-balance with the invalid
-// value "2".
+// The annotations use-regex and rewrite-target turn the paths of all Ingresses on the host into regexes, and not only those of the
+// annotated Ingress. For example, the Prefix /about of another Ingress then also matches /ABOUT-us. A path keeps its normal matching only
+// if it is older and belongs to another namespace.
 
 // matchRoute imitates the proxy's router (lua/headgate/route/router.lua), and returns the route for a request path, or nil. An exact match
 // wins. Otherwise the longest matching prefix wins, unless a matching regex begins with a longer literal prefix. For example, the regex
@@ -55,6 +53,7 @@ func matchRoute(h *model.Host, path string) *model.Route {
 		if r.Match.Path.Type != model.PathRegex {
 			continue
 		}
+		// Skip the regex if a prefix matches, unless the regex's literal prefix is longer and also covers the path.
 		literalPrefix := r.Match.Path.Under // such as "/api/" for the regex "/api/(.*)"
 		isLonger := len(strings.TrimSuffix(literalPrefix, "/")) > longestPrefixLength
 		isMoreSpecific := isLonger && strings.HasPrefix(model.Lower(path)+"/", literalPrefix)
@@ -152,6 +151,7 @@ func TestClosedRegexStaysClosed(t *testing.T) {
 			[]*snapshot.Ingress{site, newIngress("a/admin", 1, prefixPath, "/admin(/|$)(.*)", "rewrite-target", "/$2", authURL, missingService)},
 			map[string]string{"/admin/users": "503", "/": "a/site"},
 		},
+		// "2" is not a valid value for load-balance.
 		"an annotation that cannot be read": {
 			[]*snapshot.Ingress{site, newIngress("a/admin", 1, prefixPath, "/admin(/|$)(.*)", "use-regex", "true", "load-balance", "2")},
 			map[string]string{"/admin/users": "503", "/": "a/site"},
@@ -165,7 +165,8 @@ func TestClosedRegexStaysClosed(t *testing.T) {
 			},
 			map[string]string{"/admin/x": "503", "/ADMIN": "503", "/administrator": "503", "/secret/x": "503", "/api/x": "a/api"},
 		},
-		// Only a/site has use-regex. The other paths contain special characters, and may be meant literally or as regexes.
+		// Only a/site has use-regex. The other paths contain special characters, and may be meant literally or as regexes. "/data/$batch" and
+		// "/c(++" must match literally, while the paths of a/admin and a/v must match as regexes.
 		"special characters beside the regex of another Ingress": {
 			[]*snapshot.Ingress{
 				newIngress("a/site", 9, prefixPath, "/", "use-regex", "true"),
@@ -284,8 +285,8 @@ func TestProtectedRegexStaysClosedAfterInvalidEdit(t *testing.T) {
 			restarted := New(Options{Sources: ourIngresses()})
 			restarted.Restore(b.PersistentState())
 			check(restarted)
-			// The Builder has kept the version `before` only to know which requests to reject. After another invalid edit, it must not serve that
-			// version as the last good one.
+			// The Builder has kept the version `before` only to know which requests to reject. It must not serve that version as the last good one,
+			// even after another invalid edit: here the pattern is valid again, but the value of load-balance is not.
 			r := buildIngresses(restarted, site, admin(good, "load-balance", "2"))
 			if got := servedBy(r, "/admin/x"); got != "503" {
 				t.Errorf("GET /admin/x with another mistake: %s, want 503", got)
@@ -382,7 +383,7 @@ func hasPrecedence(open, closed *snapshot.Ingress, path string) bool {
 	if len(openPath.Path) == len(closedPath.Path) && openPath.Path > closedPath.Path {
 		return true
 	}
-	// At equal age, the Ingress whose name sorts last counts as older.
+	// If two Ingresses were created at the same time, the one whose name sorts last counts as older, as in ingress-nginx.
 	older := cmp.Or(open.Created.Compare(closed.Created), closed.Compare(open.Key)) < 0
 	if older && open.Namespace != closed.Namespace {
 		return true
@@ -424,6 +425,7 @@ func TestClosedRegexBesideThePrefix(t *testing.T) {
 		return newIngress("a/admin", age, exactPath, "/", "use-regex", "true", "auth-url", "http://missing.a.svc/")
 	}
 	site := newIngress("a/site", 5, prefixPath, "/")
+	// The Ingress "site" is 5 hours old. The map goes from the age of "admin" to the results for GET / and GET /b.
 	for age, want := range map[int]string{9: "503 503", 1: "503 a/site"} {
 		r := buildIngresses(New(Options{Sources: ourIngresses()}), admin(age), site)
 		if got := servedBy(r, "/") + " " + servedBy(r, "/b"); got != want {
@@ -433,7 +435,7 @@ func TestClosedRegexBesideThePrefix(t *testing.T) {
 }
 
 // A change of the configuration replaces the Builder by calling WithOptions. The new Builder must still serve a regex path.
-func TestRegexIsServedAfterRenew(t *testing.T) {
+func TestRegexIsServedAfterAConfigurationChange(t *testing.T) {
 	api := newIngress("a/api", 1, prefixPath, "/v[0-9]+", "use-regex", "true")
 	b := New(Options{Sources: ourIngresses()})
 	buildIngresses(b, api)

@@ -144,7 +144,7 @@ func TestExternalNamePointsToAClusterService(t *testing.T) {
 	w.expectEndpoints("a loop", "InvalidExternalName")
 
 	// Each of these names could mean the Service u/two, or a server outside the cluster. It means the Service only if DNS reports that the
-	// name does not exist.
+	// name does not exist. The Ingress still asks for port 8080.
 	for _, name := range []string{"two.u.svc.k8s.example", "two.u"} {
 		putExternalName("t/alias", name)
 		w.expectEndpoints("before DNS has answered", "")
@@ -242,7 +242,7 @@ func TestMatchingDefaultCertificateEnablesHSTS(t *testing.T) {
 	w := newCompatWorld(t)
 	w.Options.Settings.DefaultCertificate = "edge/default"
 	w.putIngress("t/plain", "plain.a.test", "/", "web:80", "", "server-alias: alias.b.test")
-	w.putIngress("t/spare", "spare.a.test", "/", "web:80", "{hosts: [a.test]}")
+	w.putIngress("t/spare", "spare.a.test", "/", "web:80", "{hosts: [a.test]}") // its spec.tls lists only another host
 	w.putIngress("t/any", "", "/", "web:80", "")
 	w.expectTLS("no default certificate", "", "")
 	w.putCertificate("edge/default", tlsType, "*.a.test")
@@ -279,6 +279,7 @@ func TestRouteForUnmatchedPaths(t *testing.T) {
 	} {
 		w := newCompatWorld(t)
 		w.putIngress("t/oldest", c.host, c.path, "web:80", "", c.annotations...)
+		// This younger Ingress has both kinds of redirect. The route must inherit neither of them.
 		w.putIngress("u/younger", c.host, "/u", "web:80", "", redirect, "force-ssl-redirect: 'true'")
 		r := w.build()
 		var got []string
@@ -332,9 +333,9 @@ func TestRouteForUnmatchedPathsRequiresClientCertificates(t *testing.T) {
 	expectFilters("another Ingress of the host requires certificates", "rules client_certificate")
 }
 
-// An error page for a rejected client must not come from a protected Service, because the client would then reach that Service without
-// passing its check. A Service is protected if it is the route's own backend, or has access control on some route. The filter for error
-// pages must then have UpstreamIsProtected set, even if an ExternalName hides the Service.
+// A client that fails an access check gets an error page from a Service. That must not give the client a way into a protected Service. A
+// Service is protected if it is the route's own backend, or if some route to it has access control. If the error pages come from such a
+// Service, their filter must have UpstreamIsProtected set, even if an ExternalName hides the Service.
 func TestErrorPagesBehindAnExternalName(t *testing.T) {
 	w := newCompatWorld(t)
 	w.putService("u/pages", "clusterIP: None", "10.244.0.2")
@@ -351,7 +352,7 @@ func TestErrorPagesBehindAnExternalName(t *testing.T) {
 		route := w.findHost(w.build(), "h.test").Routes[0]
 		f, _ := model.FilterOf[errorpages.Filter](route.Filters)
 		if f.Upstream == "" || f.UpstreamIsProtected != want {
-			t.Errorf("%s: got %+v, want error pages that are guarded: %t", step, f, want)
+			t.Errorf("%s: got %+v, want error pages with UpstreamIsProtected %t", step, f, want)
 		}
 	}
 	putSite("web:80", "alias")

@@ -82,9 +82,10 @@ func TestProfilesOfANamespaceAreLimited(t *testing.T) {
 	c := annotatedIngress("n", "c", 2022, size, "128k")
 	dSameAsA := annotatedIngress("n", "d", 2023, size, "64k")
 	eOtherNamespace := annotatedIngress("m", "e", 2023, size, "128k")
-	// The next two Ingresses have common settings, which do not count towards the limit.
+	// The next two Ingresses do not count towards the limit. A common body size is exempt, because all namespaces share its profile. A timeout
+	// is not part of a profile, and a buffer size of 16k is raised to the default of 32k.
 	fBodySizeOnly := annotatedIngress("n", "f", 2023, "proxy-body-size", "8m")
-	gCommonSettings := annotatedIngress("n", "g", 2023, "proxy-read-timeout", "9", size, "16k")
+	gDefaultProfile := annotatedIngress("n", "g", 2023, "proxy-read-timeout", "9", size, "16k")
 	zOldest := annotatedIngress("n", "z", 2010, size, "256k")
 	builder := New(Options{Sources: ourIngresses(), DefaultMaxBodyBytes: 1 << 20})
 	builder.state.MaxProfilesPerNamespace = 2
@@ -93,8 +94,8 @@ func TestProfilesOfANamespaceAreLimited(t *testing.T) {
 		ingresses        []*snapshot.Ingress
 		served, rejected string
 	}{
-		{"at the limit", []*snapshot.Ingress{a, b, dSameAsA, eOtherNamespace, fBodySizeOnly, gCommonSettings}, "a b d e f g", ""},
-		{"one more", []*snapshot.Ingress{a, b, c, dSameAsA, eOtherNamespace, fBodySizeOnly, gCommonSettings}, "a b d e f g", "c"},
+		{"at the limit", []*snapshot.Ingress{a, b, dSameAsA, eOtherNamespace, fBodySizeOnly, gDefaultProfile}, "a b d e f g", ""},
+		{"one more", []*snapshot.Ingress{a, b, c, dSameAsA, eOtherNamespace, fBodySizeOnly, gDefaultProfile}, "a b d e f g", "c"},
 		{"an older one comes", []*snapshot.Ingress{a, b, c, dSameAsA, zOldest, eOtherNamespace}, "a d e z", "b c"},
 		{"it has gone", []*snapshot.Ingress{a, b, c, dSameAsA, eOtherNamespace}, "a b d e", "c"},
 		{"there is room", []*snapshot.Ingress{b, c, eOtherNamespace}, "b c e", ""},
@@ -168,7 +169,7 @@ func TestManyProfilesCostLittle(t *testing.T) {
 	builder := New(Options{Sources: ourIngresses()})
 	r := builder.Build(snapshotWithIngresses(append(all, good)...), testNow)
 	served, rejected := servedAndRejected(r)
-	// The namespace n gets its limit of MaxProfiles, and the Ingress in the namespace m adds one.
+	// The namespace n gets core.MaxProfiles Ingresses served, which is the limit for one namespace. The Ingress of m adds one.
 	if got, want := len(strings.Fields(served)), core.MaxProfiles+1; got != want {
 		t.Errorf("%d Ingresses are served, want %d", got, want)
 	}
@@ -182,7 +183,7 @@ func TestManyProfilesCostLittle(t *testing.T) {
 		t.Errorf("the model has %d profiles, want one for each served Ingress", n)
 	}
 	if slices.Contains(r.Model.Profiles, model.Profile{}) {
-		t.Error("the default profile is counted")
+		t.Error("the model lists the default profile, which is the zero value")
 	}
 
 	// countAllocations measures a full build, and an incremental build in which only the Ingress m/good changes.

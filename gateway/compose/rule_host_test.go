@@ -132,15 +132,16 @@ func TestRulesChangeOnePageAndEqualThoseFromScratch(t *testing.T) {
 		if !slices.EqualFunc(state.Objects(), wantState.Objects(), same) || !slices.Equal(got.Problems, want.Problems) {
 			t.Fatalf("step %d differs from a build from scratch:\n%s", step, cmp.Diff(string(composetest.Dump(want)), string(composetest.Dump(got))))
 		}
-		// Only these objects may be new: the host, the rule's old page, its new page (which may split in two), and the global settings.
+		// At most five objects may be new: the host, the page that had the rule, the page that gets it (two, if that page splits), and the global
+		// settings.
 		const maxNewObjects = 5
 		// The encoder returns the same *Object again for an unchanged object. So an object that is not in the last state was encoded again.
-		fresh := slices.DeleteFunc(slices.Clone(state.Objects()), func(o *luastate.Object) bool { return slices.Contains(last.Objects(), o) })
-		if len(fresh) > maxNewObjects {
-			t.Errorf("step %d: beside the settings, %d objects were encoded again", step, len(fresh)-1)
+		reencoded := slices.DeleteFunc(slices.Clone(state.Objects()), func(o *luastate.Object) bool { return slices.Contains(last.Objects(), o) })
+		if len(reencoded) > maxNewObjects {
+			t.Errorf("step %d: %d objects were encoded again, not counting the global settings", step, len(reencoded)-1)
 		}
 		if step == 0 {
-			checkHostDecodes(t, state, 0, got.Model.Hosts[0])
+			checkHostDecodes(t, state, 0, got.Model.Hosts[0]) // 0 is the host's index in the state
 		}
 		last = state
 	}
@@ -199,7 +200,7 @@ func TestANamespaceGetsItsShareOfTheRulesOfAHost(t *testing.T) {
 	if youngest.Unavailable == "" {
 		t.Errorf("the youngest route is still served: %+v", youngest)
 	}
-	// Its 64 matches are replaced by one placeholder, which covers every path that begins with /r19.
+	// Its 64 matches are replaced by one placeholder, which is marked as Vague. It covers every path that begins with /r19.
 	isPlaceholder := youngest.Match.Vague
 	if !isPlaceholder || youngest.Match.String() != "beginning /r19" {
 		t.Errorf("the youngest route matches %+v, want a placeholder for /r19", youngest.Match)

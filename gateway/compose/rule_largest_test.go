@@ -26,8 +26,8 @@ func listOf(n int, entry string) string {
 	return "[" + strings.Join(entries, ", ") + "]"
 }
 
-// largestRoute describes a worst-case HTTPRoute with 16 rules. In each case below, 16 × gateways × listeners × hostnames × matches ×
-// backends is 16,384.
+// largestRoute describes a worst-case HTTPRoute with 16 rules. The cases below have different shapes but the same size: the product of 16
+// and the five counts is always 16,384.
 type largestRoute struct {
 	gateways, listeners, hostnames int    // the numbers of Gateways, of listeners in each Gateway, and of the route's hostnames
 	matches, backends              int    // the numbers of matches and of backends in each rule
@@ -81,6 +81,7 @@ func (l largestRoute) newRoute(fixture *routeFixture, service string) *snapshot.
 	rules := make([]string, 16)
 	for i := range rules {
 		matches := listOf(l.matches, fmt.Sprintf("{path: {value: /r%d/m#}, %s}", i, l.match))
+		// "1#" gives each backend a different weight: 10, 11 and so on.
 		backends := listOf(l.backends, fmt.Sprintf("{name: %s, port: 80, weight: 1#, filters: %s}", service, l.filters))
 		rules[i] = fmt.Sprintf("{matches: %s, filters: %s, backendRefs: %s}", matches, l.filters, backends)
 	}
@@ -191,8 +192,8 @@ func countEncodedRoutes(t *testing.T, hosts []*model.Host) int {
 
 // If the auth-url depends on the hostname, two hosts of one HTTPRoute call different servers, and must not share their route.
 func TestRulesThatDependOnTheNameOfTheirHostAreNotShared(t *testing.T) {
-	// want lists the authentication servers that a.test and b.test call. "" means that the URL names the requested host itself, so the gateway
-	// serves the call without an upstream.
+	// The map goes from the auth-url to the servers that a.test and b.test call. "" means that the URL names the host itself, as b.test does
+	// in the second case. The gateway then handles the call without an upstream.
 	for url, want := range map[string][]string{
 		"http://auth.$host/check": {"auth.a.test", "auth.b.test"},
 		"http://b.test/check":     {"b.test", ""},

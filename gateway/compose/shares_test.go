@@ -234,7 +234,7 @@ func TestDroppedPathsNeverReachAnotherRoute(t *testing.T) {
 			all = append(all, withHostAndPaths(annotatedIngress("n", fmt.Sprint("i", i), 2001+i, annotations...), "h.example", ingressPaths...))
 		}
 		unlimited, limited := New(Options{Sources: ourIngresses()}), New(Options{Sources: ourIngresses()})
-		// Limit the size of the host's routes, and sometimes also the number of regexes that the proxy must run separately.
+		// Limit the bytes of the host's routes. Sometimes also allow only two "slow" regexes, which the proxy must run one by one.
 		limited.state.HostBytes = rapid.Int64Range(300, 4000).Draw(t, "room")
 		limited.state.SlowRegexes = rapid.SampledFrom([]int64{limited.state.SlowRegexes, 2}).Draw(t, "slow")
 		fullHost := buildAcceptingRegexes(unlimited, snapshotWithIngresses(all...)).Model.Hosts[0]
@@ -242,11 +242,11 @@ func TestDroppedPathsNeverReachAnotherRoute(t *testing.T) {
 		for range 30 {
 			request := rapid.SampledFrom(requestPaths).Draw(t, "request") + rapid.SampledFrom([]string{"", "/x", "x"}).Draw(t, "rest")
 			want, got := matchRoute(fullHost, request), matchRoute(truncatedHost, request)
-			if got == nil || got.Unavailable != "" {
+			if got == nil || got.Unavailable != "" { // the request fails, which is allowed
 				continue
 			}
 			if want.Unavailable != "" || want.Match != got.Match || want.Source != got.Source {
-				t.Fatalf("%s reaches %+v %s, and with enough room %+v %s", request, got.Match.Path, got.Source.Name, want.Match.Path, want.Source.Name)
+				t.Fatalf("%s reaches %+v %s, but without the limit %+v %s", request, got.Match.Path, got.Source.Name, want.Match.Path, want.Source.Name)
 			}
 		}
 	})
@@ -270,7 +270,7 @@ func TestSlowRegexesAreLimited(t *testing.T) {
 	slow := 0
 	shopIsServed := false
 	for _, route := range r.Model.Hosts[0].Routes {
-		if model.CanCombineRegex(route.Match.Path.Value) { // can be combined with other regexes
+		if model.CanCombineRegex(route.Match.Path.Value) {
 			continue
 		}
 		slow++

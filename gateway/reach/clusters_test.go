@@ -80,8 +80,9 @@ func (w *world) expectPeersOf(b *reach.Backend, want string) {
 
 // makeGreenTheHome swaps the roles of the two clusters. Afterwards, w.web is green's backend, and w.others[0] is blue's.
 func (w *world) makeGreenTheHome() {
-	// Backends and nodes carry the name of their cluster, as in "green/n1", except in the home cluster. So a change of the home renames them.
-	// renamed returns a copy of the backend with the new qualifier, which is the cluster's name, or "" for the home cluster.
+	// Outside the home cluster, backends and nodes carry the name of their cluster: green's n1 is "green/n1", while blue's is just "n1". After
+	// the swap, they must be "n1" and "blue/n1". renamed returns a copy of a backend with such names. qualifier is the cluster's name, or ""
+	// for the home cluster.
 	renamed := func(b reach.Backend, qualifier string) reach.Backend {
 		b.Cluster = qualifier
 		b.Endpoints = slices.Clone(b.Endpoints)
@@ -181,6 +182,7 @@ func TestAChangeOfHomeKeepsRoutesAndProbes(t *testing.T) {
 // If most nodes die at once, the planner suspects its own host and keeps using those nodes (it "freezes"). But if green has a weight or is
 // a standby, green can take over the traffic. The planner must then not freeze, and must report blue's endpoints as down.
 func TestADeadClusterFreezesOnlyIfNoOtherCanTakeOver(t *testing.T) {
+	// Each key is green's share: no traffic at all, some traffic, or a standby.
 	for share, wantFrozen := range map[snapshot.Share]bool{{}: true, {Weight: 1}: false, {Standby: true}: false} {
 		t.Run(fmt.Sprint(share), func(t *testing.T) {
 			w, _ := withGreen(t, 245, share)

@@ -21,24 +21,12 @@ import (
 // These tests run the planner in a simulated network (newWorld). The nodes n1 to n3 are 10.50.0.11 to .13, on the host's subnet. Node
 // i has the pod CIDR 10.244.i.0/24 and the pod 10.244.i.2 of the Service w.web.
 //
-// w.expect(routes, peers) runs the planner until it is stable, and compares the routes that it has added and the endpoints that it has
-// chosen. expectNow compares without running. The prefixes "10.244." and "10.50.0." are left out:
+// w.expect(routes, peers) runs the planner until it is stable. It then checks the routes that the planner has added, and the peers that it
+// has chosen. The prefixes "10.244." and "10.50.0." are left out:
 //
 //	1.0/24>11   a route to 10.244.1.0/24 via 10.50.0.11
 //	1.2         the pod 10.244.1.2
 //	13:30000*2  the NodePort 10.50.0.13:30000 with weight 2
-//
-// The simulation has these further controls:
-//   - w.replan only runs the planner. w.step first installs the planned routes and runs the probes.
-//   - w.settle repeats w.step until the plan is stable. w.wait advances the clock and then settles.
-//   - w.restart replaces the planner with a new one. The installed routes remain.
-//   - w.drops selects the packets that a firewall drops silently, and w.rejects the packets that get an ICMP error.
-//     For example, the filter podTraffic matches packets to pods, but not packets to NodePorts.
-//   - w.expectWay(node, way, text) checks that the planner reports this way for the node, with an explanation that contains the text.
-//   - w.choice returns the peers chosen for w.web.
-//
-// The probe interval is 10 seconds. The drain time, for which an unused route is kept so that requests can finish, is one minute. If no
-// peer is reachable, the planner keeps all peers, because probes can be wrong. So some tests expect allPods during an outage.
 const (
 	twoRoutes    = "1.0/24>11 2.0/24>12"
 	allRoutes    = twoRoutes + " 3.0/24>13"
@@ -50,14 +38,17 @@ func TestADefaultRouteThatWorksIsEnough(t *testing.T) {
 	w := newWorld(t)
 	w.routerKnowsPods = true // the host's default route leads to the pods
 	w.expect("", allPods)
+	// expectWay checks the way that the planner reports for a node, and a part of its explanation.
 	w.expectWay("n1", reach.WayDefault, "pods answer")
-	// A firewall blocks the pods. The planner tries its own routes, and removes them again because they do not help.
+	// A firewall silently drops the packets to pods. (The filter podTraffic does not match packets to NodePorts.) The planner tries its own
+	// routes, and removes them again because they do not help. No peer is reachable, and in that case the planner keeps all peers, because
+	// probes can be wrong.
 	w.drops = podTraffic
 	w.expect("", allPods)
 	// The firewall is gone, but the default route does not lead to the pods any more.
 	w.drops = noTraffic
 	w.routerKnowsPods = false
-	w.wait(w.plan.NextPlanAt.Sub(w.Now)) // until the planner tries its routes again
+	w.wait(w.plan.NextPlanAt.Sub(w.Now)) // advances the clock to the time at which the planner tries its routes again
 	w.expect(allRoutes, allPods)
 }
 
@@ -80,21 +71,22 @@ func TestANewPodIsUsedOnlyAfterItsRouteAndProbe(t *testing.T) {
 	w.expect(allRoutes, allPods)
 	w.cluster.Nodes = append(w.cluster.Nodes, numberedNode(4), numberedNode(5))
 	w.addPod("n4", ip("10.244.4.2"))
+	// Go one step at a time. replan only computes a new plan, and expectNow checks the result without running the planner again.
 	w.replan()
 	w.expectNow(allRoutes, allPods)
 	const routesToFiveNodes = allRoutes + " 4.0/24>14 5.0/24>15" // n5 has its route before its first pod
 
-	w.step() // installs the routes
+	w.step() // carries out the plan, which installs the routes, and then plans again
 	w.expectNow(routesToFiveNodes, allPods)
 	w.step() // probes the new pod
 	w.expectNow(routesToFiveNodes, allPods+" 4.2")
 }
 
-// Node n3 is deleted. Its route must stay while its pod is still listed, then until the proxy has dropped that pod, and then for the drain
-// time.
+// Node n3 is deleted. Its route must stay while its pod is still listed, and then until the proxy has dropped that pod. After that, the
+// route stays for the drain time of one minute, so that requests can finish.
 func TestARouteIsRemovedOnlyAfterDraining(t *testing.T) {
 	w := newWorld(t)
-	w.settle()
+	w.settle() // repeats w.step until the plan is stable
 	w.cluster.Nodes = w.cluster.Nodes[:2]
 	for range 3 {
 		w.wait(time.Hour)
@@ -124,7 +116,7 @@ func TestARestartChangesNothing(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
 			w.settle()
-			w.restart()
+			w.restart() // replaces the planner; the installed routes remain
 			change(w)
 			for i := range 12 {
 				w.Now = w.Now.Add(time.Hour)
@@ -149,7 +141,9 @@ func TestStaleRoutes(t *testing.T) {
 	w.expect(allRoutes+" 9.0/24>13", allPods)
 	w.wait(time.Minute)
 	w.expect(allRoutes, allPods)
-	w.Options.MayAddRoutes = false // the setting reach.routes is off, so the planner removes its routes
+	// With the setting reach.routes off, the planner removes its routes. The pods are unreachable then, but stay peers, because the Service
+	// has no NodePort to fall back to.
+	w.Options.MayAddRoutes = false
 	w.expect("", allPods)
 	w.expectWay("n1", reach.WayDefault, "reach.routes is off")
 }
@@ -226,7 +220,7 @@ func TestABorrowedAddress(t *testing.T) {
 func TestAPodInTheHostNetworkProvesNothing(t *testing.T) {
 	w := newWorld(t)
 	w.addPod("n2", ip("10.50.0.12"))
-	w.expect(allRoutes, "12 "+allPods)
+	w.expect(allRoutes, "12 "+allPods) // "12" is the hostNetwork pod
 }
 
 // A firewall blocks the traffic to pods. The planner falls back to NodePorts if the Service has one and its mode allows that.
@@ -235,7 +229,7 @@ func TestABlockedPodNetwork(t *testing.T) {
 	w.settle()
 	w.drops = podTraffic
 	w.expect(allRoutes, allPods)
-	choice := w.choice()
+	choice := w.choice() // the peers that the planner has chosen for w.web
 	if !choice.AllDown || len(choice.UnreachedNodes) != 3 {
 		t.Errorf("without a NodePort, want all three nodes unreached: %+v", choice)
 	}
@@ -255,7 +249,7 @@ func TestABlockedPodNetwork(t *testing.T) {
 }
 
 // Node n1 has the pods 10.244.1.2 to .9, and a firewall blocks the six up to .7. A probe tries only three pods at a time. It must move on
-// to other pods in each probe interval, until it reaches .8 or .9.
+// to other pods in each probe interval (10 seconds), until it reaches .8 or .9.
 func TestProbesMoveOnFromPodsThatAreDenied(t *testing.T) {
 	w := newWorld(t)
 	for i := 3; i <= 9; i++ {
@@ -304,7 +298,7 @@ func behindARouter(t *testing.T) *world {
 
 func TestVXLAN(t *testing.T) {
 	w := behindARouter(t)
-	w.drops = podTraffic
+	w.drops = podTraffic // the tunnel does not work at first, so the planner falls back to NodePorts
 	w.expect("", allNodePorts)
 	w.expectWay("n1", reach.WayNodePort, "rp_filter") // the report names this sysctl as a possible cause of the tunnel's failure
 	w.drops = noTraffic
@@ -351,7 +345,7 @@ func TestAPolicyThatRejects(t *testing.T) {
 				}
 			}
 			for range 2 { // from the start, and after the pods have answered
-				w.rejects = allTraffic
+				w.rejects = allTraffic // every probe gets an ICMP error
 				expectRejected(true, "a NetworkPolicy or a firewall rejects")
 				w.drops = allTraffic // the nodes have reached their rate limit for ICMP errors, so the probes now time out
 				expectRejected(true, "a NetworkPolicy or a firewall rejects")
@@ -402,7 +396,7 @@ func TestALinkFlapKeepsRoutesAndPeers(t *testing.T) {
 	w := newWorld(t)
 	w.web.NodePort = 30000
 	w.settle()
-	// The link goes down, and the host loses its routes.
+	// The link goes down. The host loses its addresses and its default route, and has only its IPv4 subnet left, which is marked as down.
 	w.Host = reach.Host{Networks: hostOnSubnet(50).Networks[:1]}
 	w.Host.Networks[0].Down = true
 	w.drops = podTraffic
@@ -445,12 +439,13 @@ func TestRefusedBlocks(t *testing.T) {
 		"169.254.0.0/24": "reserved",
 		"fe80::/64":      "reserved",
 		"10.53.0.0/24":   "name server", // the host's name server is 10.53.0.53
-		"10.1.0.0/24":    "virtual address",
-		"10.2.0.0/24":    "API server",
-		"10.3.0.0/24":    "an edge host",
-		"10.4.0.0/16":    "upstreams.deny",
-		"10.244.1.0/25":  "older node n1",  // overlaps the pod CIDR of n1
-		"172.16.0.0/24":  "reach.podCIDRs", // outside the allowed range, which is set below
+		// Each of the next four blocks contains an address from w.Deny, which is set below.
+		"10.1.0.0/24":   "virtual address",
+		"10.2.0.0/24":   "API server",
+		"10.3.0.0/24":   "an edge host",
+		"10.4.0.0/16":   "upstreams.deny",
+		"10.244.1.0/25": "older node n1",  // overlaps the pod CIDR of n1
+		"172.16.0.0/24": "reach.podCIDRs", // outside the allowed range, which is set below
 	} {
 		w := newWorld(t)
 		w.Options.PodCIDRs = []netip.Prefix{cidr("10.0.0.0/8")}

@@ -183,7 +183,7 @@ func TestNothingIsDownloaded(t *testing.T) {
 		"patchesStrategicMerge: [URL]", "patchesJson6902: [{path: URL, target: {name: a}}]", "replacements: [{path: URL}]",
 		"configMapGenerator: [{name: a, files: [URL]}]", "secretGenerator: [{name: a, env: URL}]",
 		"generators: [URL]", "transformers: [URL]",
-		"transformers: " + plugin("PatchTransformer", "PATH: URL"),
+		"transformers: " + plugin("PatchTransformer", "PATH: URL"), // Kustomize ignores the case of a plugin's field names
 		"transformers: " + plugin("PatchStrategicMergeTransformer", "paths: [URL]"),
 		"transformers: " + plugin("ReplacementTransformer", "replacements: [{path: URL}]"),
 		"generators: " + plugin("ConfigMapGenerator", "files: [URL]"),

@@ -183,9 +183,11 @@ func TestReplacedMiddlewareLifecycle(t *testing.T) {
 	a.expectRoutes(open...)
 }
 
-// A chain is a Middleware that includes other Middlewares. The chain shop/all contains shop/zip, the chain edge/inner, and shop/missing,
-// which does not exist yet. The inner chain contains edge/vpn, and refers back to shop/all. Two entries replace shop/all, each with one
-// policy. Changing the access rules anywhere in the chains must close the route.
+// A chain is a Middleware that includes other Middlewares. The test has two chains, which include each other:
+//   - shop/all has shop/zip, the chain edge/inner, and shop/missing, which does not exist yet.
+//   - edge/inner has edge/vpn, and the chain shop/all.
+//
+// Changing the access rules anywhere in the chains must close the route.
 func TestFingerprintOfAChainCoversItsMiddlewares(t *testing.T) {
 	a := newAdoptionFixture(t)
 	a.Spec(middleware+"shop/all", "chain: {middlewares: [{name: zip}, {name: inner, namespace: edge}, {name: missing}]}")
@@ -193,6 +195,7 @@ func TestFingerprintOfAChainCoversItsMiddlewares(t *testing.T) {
 	a.Spec(middleware+"edge/inner", "chain: {middlewares: [{name: edge-vpn@kubernetescrd}, {name: all, namespace: shop}]}")
 	a.Spec(middleware+"edge/vpn", officeOnly)
 	a.applyIngress("web", middlewaresAnnotation+": shop-all@kubernetescrd")
+	// Two entries replace shop/all, each with one policy.
 	a.restartWithPolicies(a.replacementEntry("use: shop/office,", "Middleware/shop/all"),
 		a.replacementEntry("use: shop/second,", "Middleware/shop/all"))
 	const open = "web/=office+second"
@@ -227,7 +230,7 @@ func TestEveryNameInAnAnnotationNeedsAnEntry(t *testing.T) {
 	for _, entry := range []struct{ object, fields string }{
 		{"Middleware/shop/zip", ""}, // compression needs no policy
 		{"Middleware/shop/a-vpn", "use: shop/office,"},
-		{"Middleware/sso@file", "use: shop/second,"},
+		{"Middleware/sso@file", "use: shop/second,"}, // "@file" means that it is defined in Traefik's own configuration file
 	} {
 		a.restartWithPolicies(entries...)
 		a.expectRoutes("web/=closed")
@@ -279,8 +282,8 @@ func TestAForeignPolicyIsReplacedOnlyOnTheTargetsOfTheEntry(t *testing.T) {
 func TestChangingAReplacedAnnotationClosesTheRoute(t *testing.T) {
 	a := newAdoptionFixture(t)
 	a.applyIngress("web", "haproxy.org/allow-list: 10.0.0.0/8")
-	a.restartWithPolicies()
-	a.restartWithPolicies(a.suggestedFix(suggestedEntryPattern)) // The build without entries, above, provides the suggestion.
+	a.restartWithPolicies() // Without an entry, the route is closed, and its problem suggests one.
+	a.restartWithPolicies(a.suggestedFix(suggestedEntryPattern))
 	a.expectRoutes("web/=office")
 	a.applyIngress("web", "haproxy.org/allow-list: 10.1.0.0/16")
 	a.expectRoutes("web/=closed")
@@ -298,11 +301,11 @@ func TestReplacingAKongPluginOnAService(t *testing.T) {
 	a.restartWithPolicies(a.suggestedFix(suggestedEntryPattern))
 	a.expectRoutes("ingress/=office", "route/=office")
 
-	// A KongPlugin in the namespace takes precedence over the KongClusterPlugin of the same name. So it changes the access rules, just as the
-	// edit of the KongClusterPlugin below does.
+	// A KongPlugin in the namespace takes precedence over the KongClusterPlugin of the same name. So creating one changes the access rules.
 	const local = "KongPlugin.configuration.konghq.com shop/auth"
 	a.Apply(local, "plugin: basic-auth")
 	a.expectRoutes("ingress/=closed", "route/=closed")
+	// Delete it again, and edit the KongClusterPlugin instead.
 	a.Put(local, nil)
 	a.Apply(plugin, "{plugin: key-auth, config: {key_names: [other]}}")
 	a.expectRoutes("ingress/=closed", "route/=closed")

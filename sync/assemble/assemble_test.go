@@ -276,11 +276,11 @@ func TestOpenFiles(t *testing.T) {
 	}
 }
 
-// TestUpstreamDefaults checks how the section "upstreams" of headgate.yaml reaches the build options. With their default values, the retry
-// budget, ejection and the retry conditions must become zero values. Other values must be passed on. Ejection takes a failing endpoint out
-// of load balancing for a while.
+// TestUpstreamDefaults checks how the section "upstreams" of headgate.yaml reaches the build options.
 func TestUpstreamDefaults(t *testing.T) {
 	c := newTestConfig(t)
+	// The retry budget and the settings for ejecting failing endpoints stay zero while they have their built-in values. That keeps the state
+	// that is pushed to nginx small.
 	wantDefaults := compose.Defaults{
 		Algorithm: model.RoundRobin,
 		Timeouts:  model.Timeouts{Connect: 5 * time.Second, Send: time.Minute, Read: time.Minute}, Retry: model.Retry{Tries: 3},
@@ -288,7 +288,7 @@ func TestUpstreamDefaults(t *testing.T) {
 	if diff := cmp.Diff(wantDefaults, routing.BuildOptions(c).Defaults); diff != "" {
 		t.Errorf("default configuration (-want +got):\n%s", diff)
 	}
-	// The retry conditions are part of the default profile, because they must be written into nginx.conf.
+	// The retry conditions are part of the default profile, because they must be written into nginx.conf. By default, they are zero too.
 	if p := routing.BuildOptions(c).Settings.DefaultProfile; p != (model.Profile{}) {
 		t.Errorf("default profile %+v", p)
 	}

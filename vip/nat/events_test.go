@@ -53,16 +53,16 @@ func newEventLab(t *testing.T) *eventLab {
 	}
 	s := &forward.Service{Key: forward.Key{Address: netip.AddrPortFrom(lanAddress(1), 80), Transport: model.TCP}}
 	s.Peers = []forward.Peer{{Address: netip.AddrPortFrom(lanAddress(2), 80), Weight: 1}}
-	// Install the nftables rules. The empty functions passed to Open and conntrack.Open are hooks for pausing during long work, which tests do
-	// not need. The zero ReplyPath lets the VIP be the NAT source on all interfaces.
+	// Install the nftables rules.
 	l.must(edge.Do(func() error {
-		r, err := Open(filepath.Join(t.TempDir(), "settings"), func() {})
+		r, err := Open(filepath.Join(t.TempDir(), "settings"), func() {}) // the last argument is a hook for pausing during long work
 		if err != nil {
 			return err
 		}
 		defer r.Close()
 		r.LimitEvents()
 		links, err := net.Interfaces()
+		// The zero ReplyPath lets the VIP be the NAT source on all interfaces.
 		network := &Network{Links: links, VIPs: []netip.Addr{lanAddress(1)}, ReplyPaths: []ReplyPath{{}}}
 		return errors.Join(err, r.Apply(map[forward.Key]*forward.Service{s.Key: s}, network))
 	}))
@@ -140,6 +140,7 @@ func abort(conn, _ *net.TCPConn) error { return errors.Join(conn.SetLinger(0), c
 func TestEveryKindOfCloseIsReported(t *testing.T) {
 	const synReceived, finWait, lastACK = 2, 4, 6 // conntrack's numbers for these TCP states
 	l := newEventLab(t)
+	// The host serves port 81 itself. Such a connection is not replicated, so it must cause no events.
 	l.must(closeInTurn(l.connect(81)))
 	if got := l.reportedStates(); len(got) > 0 {
 		t.Errorf("a connection to the host itself has reported the states %v", got)

@@ -17,9 +17,7 @@ import (
 	"headgate/test/kit/netns"
 )
 
-// Open(stateFile, yield) returns the Rules, whose method Apply writes the nftables rules that forward TCP and UDP services. The tests
-// pass an empty function as yield, because they need no pauses. A Network lists the addresses that the hosts share: those from address
-// pools, and the configured virtual IPs (VIPs).
+// These tests cover Rules, whose method Apply writes the nftables rules that forward TCP and UDP services.
 
 // inNamespace runs f in a new network namespace, and passes it a function that runs a shell script there. f runs in another goroutine,
 // so it must not call t.Fatal.
@@ -112,11 +110,12 @@ func TestChangesEqualAFreshStart(t *testing.T) {
 	needs.OrSkip(t, needs.Programs("nft"))
 	inNamespace(t, func(shell func(string) string) {
 		file := filepath.Join(t.TempDir(), "settings")
-		// The zero ReplyPath allows every shared address as the NAT source, on all interfaces.
+		// A Network lists the addresses that the hosts share. Pooled has those from address pools. The zero ReplyPath allows every shared address
+		// as the NAT source, on all interfaces.
 		n := &Network{Pooled: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, ReplyPaths: []ReplyPath{{}}}
 		// applyAndList applies the variants in order, and returns the sorted words of the resulting rule set.
 		applyAndList := func(variants ...int) []string {
-			r, err := Open(file, func() {})
+			r, err := Open(file, func() {}) // the last argument is a hook for pausing during long work
 			if err != nil {
 				t.Error(err)
 				return nil
@@ -177,6 +176,7 @@ func TestKeptAddressesOutliveTheirServices(t *testing.T) {
 		// lanAddress(n) is 192.0.2.n.
 		n := &Network{Pooled: []netip.Addr{lanAddress(1), lanAddress(2), lanAddress(3)}, VIPs: []netip.Addr{lanAddress(4)}}
 		const plain = 0
+		// The set starts with .2, .3 and .4. The second step adds .1, which must still be there in the third.
 		for _, step := range []struct{ features, wantCount int }{{plain, 3}, {withLocalProcess, 4}, {plain, 4}} {
 			expectNoError(t, r.Apply(serviceVariant(step.features), n))
 			if got := shell("nft list set ip " + TableName + " " + drainableSet); strings.Count(got, "192.0.2.") != step.wantCount {
@@ -194,8 +194,8 @@ func TestForwardingIPv6LeavesInterfacesAlone(t *testing.T) {
 		sysctls := forwardingSysctls{conf: "ipv6/conf/"}
 		links, err := net.Interfaces()
 		expectNoError(t, err)
-		// The scope says for which sysctls headgate, and not the administrator, is responsible. Its field All stands for the global setting.
-		// neededScope computes the new scope from the previous one.
+		// A forwardingScope lists the sysctls that headgate is responsible for, as opposed to the administrator. Its field All is true if
+		// headgate is responsible for the global setting. neededScope computes the new scope from the previous one, which is empty at first.
 		scope := sysctls.neededScope(forwardingScope{}, links)
 		for _, value := range []string{"1", "0"} {
 			expectNoError(t, sysctls.set(scope, links, value))

@@ -9,7 +9,7 @@ describe("variable", function()
     local NO_CACHEABLE = 0x20000000
     local NOT_FOUND = 0x40000000
     --- Create a reader on a fake nginx. The FFI returns `values`, and ngx.var returns `var_values` (by default the same).
-    -- The second result lists the names that were read through ngx.var. Its field `direct` counts the FFI reads.
+    -- The second result, `reads`, is a list of the names that were read through ngx.var. reads.direct is the number of FFI reads.
     local function new_reader(values, var_values)
         local reads = { direct = 0 }
         local keep_alive = {} -- protects the returned C values from garbage collection
@@ -120,7 +120,8 @@ describe("variable", function()
     end)
 
     it("calls a path plain if nginx has not copied it, and it has no ; or backslash", function()
-        -- nginx copies a path only to normalize it. Equal Lua strings share their memory, which imitates a path that was not copied.
+        -- nginx copies a path only to normalize it. Otherwise $uri points into the memory of $request_uri. The test imitates that with two
+        -- equal Lua strings, which share their memory.
         local function plain(uri, target)
             local values = { uri = uri, request_uri = target or uri }
             local path, is_plain = new_reader(values).path()
@@ -182,20 +183,20 @@ describe("variable", function()
         local read, reads = new_reader({ host = "x" }, VALUES)
         assert_reads_values(read)
         assert.is_true(#reads > 30) -- each of the three rounds reads more than ten times
-        assert.equal(3, reads.direct) -- the FFI was used only for the initial comparisons with ngx.var
+        assert.equal(3, reads.direct) -- the reader gives up on the FFI after three failed comparisons of the first name
     end)
 
     it("keeps using the FFI if a value merely changed during the comparison", function()
-        local n = 0
-        -- A fake set of variables, in which "host" is constant and every other variable is a counter.
-        local counter = setmetatable({}, { __index = function(_, name)
-            n = n + 1
+        local read_count = 0
+        -- A fake set of variables. "host" is constant. Any other variable is "7" at the very first read, and "8" afterwards.
+        local changing_values = setmetatable({}, { __index = function(_, name)
+            read_count = read_count + 1
             if name == "host" then
                 return "a.test"
             end
-            return n == 1 and "7" or "8" -- the value changes after the first read
+            return read_count == 1 and "7" or "8"
         end })
-        local read, reads = new_reader(counter)
+        local read, reads = new_reader(changing_values)
         assert.equal("8", read.get("connections_active"))
         assert.equal("a.test", read.get("host"))
         assert.equal("a.test", read.get("host"))

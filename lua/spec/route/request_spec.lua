@@ -16,9 +16,9 @@ local split = require "headgate.route.split"
 --   route, captures, err: the route that matches the path, its regex captures, and the error of a failed regex
 --   rest: the host's fallback route, for requests that match no path
 --   upstream, lists: the results of looking up an upstream, and the IP allow-lists by name
---   stamp: the configuration version that the worker has loaded; 0 means none
---   revision: the latest committed version, which can be ahead of `stamp`; 0 means that no configuration has arrived yet
---   pushed: the value that `stamp` takes when the worker refreshes its state
+--   stamp: the version of the configuration that this worker has loaded; 0 means none, and the default is 1
+--   pushed: the version that the worker loads when it looks for a newer configuration during the request
+--   revision: the latest version that the daemon has pushed; 0 means none, and the default is 1
 --   before: the upstream that the request had before an internal redirect
 --   logged: true if the access log is enabled
 --
@@ -75,7 +75,8 @@ local function run(options)
             own_headers = { known = true }, access_log = options.logged,
         },
         headers = {
-            remove_forged = function(prefixes_only) result.stripped_forwarding_headers = not prefixes_only end,
+            -- The argument is true if nginx.conf already clears the well-known forwarding headers, so that Lua skips them.
+            remove_forged = function(cleared_by_nginx) result.stripped_forwarding_headers = not cleared_by_nginx end,
             set_request_id = function() result.has_request_id = true end, write = function() end,
         },
         responses = responses.new({ ngx = ngx, get = get, settings = settings }),
@@ -103,12 +104,13 @@ local function run(options)
     return result
 end
 
--- An upstream with one endpoint. In the tests, a route's `policy` is a string of backend settings, which is passed on without being read.
+-- An upstream with one endpoint.
 local UPSTREAM = { count = 1, pool = "07_http", runtime = {} }
 local HOST = { name = "h" }
 
 describe("request", function()
     it("passes the upstream, pool and backend policy on to the balancer", function()
+        -- A route's `policy` is a string of timeouts and retry settings. The routing phase passes it on without reading it.
         local result = run({ var = { host = "h", http_host = "h" }, host = HOST, upstream = UPSTREAM,
             route = { backend = "u", policy = "1,2,3,4" } })
         assert.equal("u", result.upstream)
@@ -257,6 +259,7 @@ describe("request", function()
     it("answers 404 and 503", function()
         local var = { host = "h", http_host = "h", uri = "/" }
         assert.equal(404, run({ var = var }).status, "unknown host")
+        -- A fallback route (`rest`) has no backend. It is marked as unavailable, but gives 404 instead of 503.
         local fallback = { unavailable = true, rest = true }
         assert.equal(404, run({ var = var, host = HOST, rest = fallback }).status, "only the host's fallback route matches")
         assert.equal(503, run({ var = var, broken = true }).status, "the host cannot be decoded")
@@ -361,6 +364,7 @@ describe("request", function()
         assert.is_nil(redirect_location("http", { uri = "/open/x" }))
         assert.is_nil(redirect_location("forwarded", { headgate_scheme = "https" }))
         assert.is_nil(redirect_location("forwarded", { headgate_scheme = "odd" })) -- only the scheme "http" is redirected
+        -- $headgate_best_host holds the hostname that a trusted proxy has forwarded.
         local function location_with_forwarded_host(host)
             return redirect_location("forwarded", { headgate_scheme = "http", headgate_best_host = host })
         end
@@ -386,7 +390,7 @@ describe("request", function()
         assert.equal("h.:81", host_for_backend("h", "h.:81"))
         assert.equal("h", host_for_backend("h", "other"))
         assert.equal("h", host_for_backend("h", nil))
-        assert.is_nil(host_for_backend("", nil))
+        assert.is_nil(host_for_backend("", nil)) -- with no hostname at all, the backend gets the server's address, which the fake lacks
     end)
 
     it("checks the IP allow-list before it proxies or redirects", function()

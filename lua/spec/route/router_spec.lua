@@ -38,10 +38,7 @@ end
 --   exact, prefix  map paths to route numbers; the prefix "" stands for "/"
 --   regex          lists { pattern, route number, length of the pattern's literal prefix }. The literal prefix is the plain text at the
 --                  start of a pattern, such as "/api/v" in "/api/v[0-9]". Its length is optional, and lets the router skip regexes.
---   elder          the paths over which a more specific regex may win. The tests call them "older paths". For example, the regex
---                  "/api/v[12]" takes /api/v1 from the older prefix "/api", because its literal prefix is longer. The table has its own
---                  `exact`, `prefix` and `lengths`. An exact path in it always wins over the regexes. Its list `under` has the literal
---                  prefix of each regex as text, in the order of `regex`.
+--   elder          paths that a regex may outrank, with their own `exact`, `prefix` and `lengths`; only the tests of "older paths" use it
 -- For example, host({ n = 2, exact = { ["/a"] = 1 }, prefix = { [""] = 2 } }) sends /a to route 1, and all other paths to route 2.
 local function host(paths)
     local routes = {}
@@ -78,7 +75,7 @@ describe("router", function()
         assert.equal(any, test_router:host("a.b.x", 1)) -- a wildcard covers only one label
         assert.equal(any, test_router:host("x", 1))
         assert.equal(any, test_router:host("", 1))
-        assert.equal(any, test_router:host("*.x", 1))
+        assert.equal(any, test_router:host("*.x", 1)) -- a client's literal "*.x" does not match the wildcard
         assert.equal(any, test_router:host(".x", 1))
         assert.equal(any, test_router:host(("a"):rep(254), 1)) -- too long for a hostname
     end)
@@ -177,12 +174,14 @@ describe("router", function()
                 return path:lower():find(pattern)
             end,
         })
+        -- `elder` holds the "older paths". A regex wins over an older prefix only if the regex's literal prefix is more specific. For
+        -- example, "/api/v%d" takes /api/v2 from the prefix "/api". An older exact path always wins.
         local test_host = host({
             n = 7,
             elder = {
                 exact = { ["/api/v1"] = 1 },
                 prefix = { ["/api"] = 2, [""] = 3 }, lengths = { 4, 0 },
-                under = { "/", "/api", "/api/v", "/new/", "/txt" }, -- the literal prefix of each regex
+                under = { "/", "/api", "/api/v", "/new/", "/txt" }, -- the literal prefix of each regex, in the order of `regex`
             },
             regex = {
                 { "^/.*", 4 }, { "^/api.*", 4 }, { "^/api/v%d", 5 }, { "^/new", 6 }, { "^/txt", 7 },
@@ -374,7 +373,8 @@ describe("router", function()
         assert.equal(a.paths, b.paths)
         assert.equal("x", test_router:match(a, "/a/b").backend)
         assert.equal("y", test_router:match(b, "/a/b").backend)
-        assert.equal("b\n/b\n\n\n", test_router:match(b, "/").label) -- b keeps its own metrics label: the host b, and the object "/b"
+        -- b keeps its own metrics label. Its first line is the host, and its second is namespace/name, here with an empty namespace.
+        assert.equal("b\n/b\n\n\n", test_router:match(b, "/").label)
         -- Each of these hosts differs from host a in its paths, or in the routes that they lead to.
         local others = {
             { name = "c", prefix = paths() }, -- both paths lead to one route
@@ -382,8 +382,8 @@ describe("router", function()
             { name = "c", exact = paths(), second = { "x" } },
             { name = "c", prefix = { [""] = 1 }, exact = { ["/a"] = 2 }, second = { "x" } },
             { name = "c", prefix = paths(), second = { "x" }, regex = { { "^/", 1 } } },
-            -- The router looks up a shared table by a key that lists all its paths, with entries such as "P2:2:/a". A path that looks like
-            -- such an entry must not make two different tables get the same key.
+            -- The router finds a shared table by a key that lists all its paths. For example, "P2:2:/a" stands for the prefix "/a", which
+            -- leads to route 2 and has 2 bytes. A path that looks like such an entry must not give two different tables the same key.
             { name = "c", prefix = { [""] = 1, ["/a"] = 2, ["P2:2:/a"] = 1 }, second = { "x" } },
             { name = "c", prefix = { ["P2:2:/a"] = 1 }, second = { "x" } },
         }

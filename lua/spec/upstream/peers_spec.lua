@@ -259,11 +259,12 @@ describe("peers", function()
     it("are ejected by tries that nginx repeats", function()
         local worker = new_worker()
         local runtime = worker:runtime("u", FOUR_PEERS)
-        -- runtime:failed reports a failed try before a retry. Its arguments are the peer, the status, $upstream_header_time, and the
-        -- request's "mark". The mark is the nginx variable $headgate_peer, which names the peer for which the request is counted as in
-        -- flight. The function returns the new mark. Here both marks are "", because this upstream does not count requests.
-        --
-        -- $upstream_header_time is "- : " if the try got no response.
+        -- The balancer calls runtime:failed before a retry. The arguments are:
+        --   - the peer and the status of the failed try
+        --   - $upstream_header_time, which is "- : " if the try got no response
+        --   - the request's "mark", which is the value of the nginx variable $headgate_peer
+        -- The mark names the peer for which the request is counted as in flight, and runtime:failed returns the new mark. This upstream
+        -- does not count requests, so the mark is always "".
         for _ = 1, 3 do
             assert.equal("", runtime:failed("a:1", 502, "- : ", ""))
             runtime:failed("b:1", 503, "0.010 : ", "") -- b:1 has responded, so this does not count towards an ejection.
@@ -338,7 +339,7 @@ describe("peers", function()
             clock.at = clock.at + 5
             runtime:sync_health()
             assert.equal(0.5, c.share)
-            assert.equal(0.5, runtime:describe_peer(c, false).share)
+            assert.equal(0.5, runtime:describe_peer(c, false).share) -- false: the peer is not draining
             -- Another worker sees the same start, whenever it looks.
             local other = new_worker():runtime("u", AFTER_SCALE_UP)
             other:sync_health()
@@ -393,7 +394,8 @@ describe("peers", function()
             local runtime = worker:runtime("u", LEAST_CONN)
             local a, b = runtime.ready[1], runtime.ready[2]
             runtime:enter(a)
-            -- The request's mark, $headgate_peer, names the peer for which the request is counted. After the failed try, the mark is empty.
+            -- runtime:mark returns the new value for $headgate_peer, which names the peer for which the request is counted. runtime:failed
+            -- ends that count, and returns an empty mark.
             assert.equal("a:1", runtime:mark(a, ""))
             assert.equal("", runtime:failed("a:1", 502, "- : ", "a:1"))
             assert.equal(0, worker.load(a))
@@ -427,7 +429,7 @@ describe("peers", function()
 
         it("are counted locally if the worker has no shared counter", function()
             local worker = new_worker()
-            worker.counters.slot = nil
+            worker.counters.slot = nil -- without a slot in the shared counters, a worker cannot publish its counts
             local runtime = worker:runtime("u", { peers = { "a:1" }, limits = { peer = 1 } })
             -- limits.peer allows one request in flight to each peer, so runtime:enter refuses the second.
             assert.is_true(runtime:enter(runtime.ready[1]))
@@ -576,7 +578,8 @@ describe("peers", function()
         worker:finished("u", 504, failed_at("c:1"))
         worker:finished("u", 503, response_from("d:1"))
         runtime:failed("b:1", 502, "- : ", "")
-        -- Each entry has the peer, its response time in seconds, and whether the try has failed.
+        -- Each entry has the peer, its response time in seconds, and whether the try has failed. The 503 from d:1 counts as failed, so that
+        -- an overloaded peer does not look fast. The last entry comes from runtime:failed, which has no response time to report.
         assert.same({
             { "a:1", 0.25, false }, { "b:1", 0.04, false }, { "c:1", 0.001, true },
             { "d:1", 0.001, true }, { "b:1", 0, true },
@@ -674,7 +677,8 @@ describe("peers", function()
         end
         clock.at = clock.at + 61
         worker2:sweep(nil, function() end)
-        -- The ejection of a:1 has ended by now. Eject another peer, so that u is listed only because of an ejection.
+        -- The ejection of a:1 has ended by now. Eject b:1, so that u has an ejected peer again. u has had no call of began(), so that
+        -- ejection is the only reason to list it.
         worker1:runtime("u", FOUR_PEERS)
         for _ = 1, 3 do
             worker1:finished("u", 502, failed_at("b:1"))

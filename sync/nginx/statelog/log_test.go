@@ -233,7 +233,7 @@ func TestFlipEveryByte(t *testing.T) {
 func TestIncompatibleFilesAreMovedAside(t *testing.T) {
 	// newWriter("", 1, 0, 0) starts an empty push with revision 1. The other arguments are a prefix for the output, and two size hints.
 	otherSchema := newWriter("", 1, 0, 0)
-	otherSchema.add(luastate.Record{Op: luastate.OpBody, Key: luastate.SchemaKey, Value: []byte("2")})
+	otherSchema.add(luastate.Record{Op: luastate.OpBody, Key: luastate.SchemaKey, Value: []byte("2")}) // an unsupported version
 	noSchema := newWriter("", 1, 0, 0)
 	noSchema.add(commit(1))
 	for name, tc := range map[string]struct{ file, want string }{
@@ -314,18 +314,18 @@ func TestAppendDuringCompaction(t *testing.T) {
 	l, _ := Open(Config{Path: path})
 	pushes := samplePushes()
 	appendAll(t, l, pushes[:2])
-	s, err := l.beginCompaction()
+	snapshot, err := l.beginCompaction()
 	if err != nil {
 		t.Fatal(err)
 	}
 	appendAll(t, l, pushes[2:3])
-	f, bodyOffsets, size, err := l.writeSnapshot(path+".new", s)
+	newFile, bodyOffsets, size, err := l.writeSnapshot(path+".new", snapshot)
 	if err != nil {
 		t.Fatal(err)
 	}
 	appendAll(t, l, pushes[3:])
 	want := stateOf(t, l)
-	if err := l.switchToFile(f, path+".new", bodyOffsets, size); err != nil {
+	if err := l.switchToFile(newFile, path+".new", bodyOffsets, size); err != nil {
 		t.Fatal(err)
 	}
 	if d := cmp.Diff(want, stateOf(t, l)); d != "" {
@@ -598,7 +598,7 @@ func FuzzRead(f *testing.F) {
 		// Every body that a pointer refers to, and that the log has, must be readable.
 		for name, hash := range replayed.pointers {
 			if strings.HasPrefix(name, "host/") && hash == "" {
-				continue
+				continue // this pointer names no body
 			}
 			location, ok := replayed.bodies[hash]
 			if !ok {

@@ -299,7 +299,7 @@ func TestSyntaxErrorNamesTheIntendedFormat(t *testing.T) {
 		{"a.yaml", "{\"a\": 1,\n \"b\": [}", "a.yaml:2: this is not JSON"},
 		{"a.yaml", "{\"a\": 1}\n---\nkind: Service\nb: c: d\n", "a.yaml:4: this is not YAML"},
 		{"a.yaml", "{\"a\": 1,\n b: c: [}\n", "a.yaml:2: this is not YAML"},
-		{"a.yml", "{\"a\": 1, # why\n # more\n \"b\": }}\n", "a.yml:"},
+		{"a.yml", "{\"a\": 1, # why\n # more\n \"b\": }}\n", "a.yml:"}, // here, any error is accepted
 		{"a.yaml", "a: b: c\n", "a.yaml:1: this is not YAML"},
 	} {
 		env := newTestEnv(t, Config{})
@@ -340,9 +340,11 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-// For an invalid manifest, the parser makes a draft: its best guess at the object. A draft keeps the manifest's text, so that it can be
-// rebuilt after a restart. The items of an invalid list are an exception, because such an item might pass as valid without its list. So
-// addDraft erases their texts. It must not erase the text of a draft that comes before the list in the file.
+// For an invalid manifest, the parser makes a draft: its best guess at the object. A draft keeps the manifest's text, so that the parser
+// can rebuild the draft after a restart.
+//
+// addDraft erases that text for the items of an invalid list, because an item might pass as valid if it were parsed without its list. It
+// must erase only those texts. Here, the draft of an Ingress comes before the list, and must keep its text.
 func TestInvalidListKeepsTheTextOfEarlierDrafts(t *testing.T) {
 	const (
 		invalidIngress = `{"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": {"name": "shop"}, "spec": {"rules": 1}}`

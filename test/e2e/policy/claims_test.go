@@ -66,7 +66,8 @@ func TestStackedPoliciesInheritClaims(t *testing.T) {
 	// /again lists "staff" a second time, just before "ann". So "ann" sees the user of the password.
 	s.expectResponse(get(baseURL+"/again", bob, withAPIKey("app")), "403")
 	s.expectResponse(get(baseURL+"/again", ann, withAPIKey("robot")), "web")
-	// /below lists "above" a second time, after "keys". A policy inherits claims only at its first position, so it forwards nothing.
+	// /below lists "above" a second time, after "keys". That policy still counts at its first position, before any authentication. So it has
+	// no claims, and forwards nothing.
 	s.expectBackendHeaders(s.expectResponse(get(baseURL+"/below", ann, withAPIKey("robot")), "web"), "X-Above", "")
 }
 
@@ -177,8 +178,7 @@ func TestExternalAuthCombinedWithOtherMethods(t *testing.T) {
 	s.expectResponse(get("/", withPassword("ann:secret")), "web")
 }
 
-// An HTTPS authentication server needs a trusted certificate with the right name. If the server's URL has the hostname $host, the gateway
-// calls one of its own routes, and that call must not form a loop. $host must be the whole hostname, so "auth.$host" is invalid.
+// An HTTPS authentication server needs a trusted certificate with the right name. Its URL may also name one of the gateway's own routes.
 func TestExternalAuthServerURLs(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -198,9 +198,11 @@ func TestExternalAuthServerURLs(t *testing.T) {
 		"verified":  `url: "https://auth.$NAMESPACE.svc:80/", ca: ca`,
 		"untrusted": `url: "https://auth.$NAMESPACE.svc:80/"`,
 		"misnamed":  `url: "https://other.$NAMESPACE.svc:80/", ca: ca`,
-		"own":       `url: "https://$host/check", claims: {sub: X-Echo-Name}`,
-		"circle":    `url: "https://$host/circle"`,
-		"nameless":  `url: "https://auth.$host/"`,
+		// With the hostname $host, the gateway calls one of its own routes. "own" calls /check. "circle" calls its own path, which must fail
+		// instead of looping. $host must be the whole hostname, so the URL of "nameless" is invalid.
+		"own":      `url: "https://$host/check", claims: {sub: X-Echo-Name}`,
+		"circle":   `url: "https://$host/circle"`,
+		"nameless": `url: "https://auth.$host/"`,
 	} {
 		s.applyPolicy(name, "authenticate: [{external: {"+fields+"}}], forward: {X-User: sub}")
 		s.applyIngress(name, "/"+name, name)

@@ -92,8 +92,7 @@ func (k *keyServer) token() string {
 }
 
 // routeWithIssuer serves the path /<name> with a policy that accepts the issuer's tokens. fields is extra YAML for the policy's jwt block.
-// For example, "ca: ca" trusts the CA in the ConfigMap named ca. The receiver, a site, is a test's own namespace and hostname on the
-// gateway.
+// For example, "ca: ca" trusts the CA in the ConfigMap named ca.
 func (s *site) routeWithIssuer(name string, issuer *keyServer, fields string) {
 	s.applyPolicy(name, fmt.Sprintf("authenticate: [{jwt: {issuer: %q, audiences: [shop], %s}}]", issuer.url, fields))
 	s.applyIngress(name, "/"+name, name)
@@ -118,11 +117,10 @@ func startLoopbackDNS(t *testing.T) string {
 // Both the daemon and the nginx workers fetch an issuer's keys. The daemon stores them and pushes them to nginx, and a worker fetches them
 // itself when a token has an unknown key. That must work for an issuer at a DNS name, at an IP address, at a Service, and behind one of the
 // gateway's own Ingresses. The gateway must follow key rotations, and keep the keys over restarts.
-//
-// withJWT(path, token) is a request with a bearer token, and the result "web" means that the request reached the backend.
 func TestJWTProviders(t *testing.T) {
 	t.Parallel()
 	d := newDaemon(t, fmt.Sprintf("dns: {servers: [%q]}\npublish: {addresses: [127.0.0.1]}", startLoopbackDNS(t)))
+	// A site, here s, is a test's own namespace and hostname on the gateway.
 	s, authority := d.addSite(t), product.Issue(t, nil, "authority")
 	s.applyConfigMap("ca", "ca.crt", string(product.CertificatePEM(authority)))
 	_, port, _ := net.SplitHostPort(s.HTTPS)
@@ -132,7 +130,8 @@ func TestJWTProviders(t *testing.T) {
 		"service": newKeyServer(t, "http://id."+s.namespace+".svc"),
 		"behind":  newKeyServer(t, "https://own.example.test:"+port),
 	}
-	// The first two issuers listen by themselves. The other two become the Services "id" and "own", and an Ingress leads to "own".
+	// The issuers "named" and "address" already listen. The issuer "service" becomes the Service "id". The issuer "behind" becomes the Service
+	// "own", which the gateway publishes through an Ingress for own.example.test.
 	s.startBackend("id", servers["service"])
 	s.startBackend("own", servers["behind"])
 	s.apply("own", product.TLSSecret("own", product.Issue(t, authority, "own", "own.example.test"))+`
@@ -164,6 +163,7 @@ func TestJWTProviders(t *testing.T) {
 		t.Errorf("lint should succeed without contacting an issuer:\n%s", out)
 	}
 	d.Start()
+	// withJWT returns a request with a bearer token. The result "web" means that the request has reached the backend.
 	for name, issuer := range servers {
 		s.awaitResponse(withJWT("/"+name, issuer.token()), "web")
 	}

@@ -143,7 +143,7 @@ func (s pluginSite) testEdits() {
 	// The map goes from a broken version to the file and line that `headgate status` must report.
 	for source, want := range map[string]string{
 		"return {\naccess = function(r) r:respond(202 end }":     "p.lua:2",
-		"\n\nlocal pattern = '\\d' " + pluginRespondingWith(202): "p.lua:3", // only LuaJIT refuses this
+		"\n\nlocal pattern = '\\d' " + pluginRespondingWith(202): "p.lua:3", // an invalid escape, which only LuaJIT refuses
 		"\n\n\nwhile true do end " + pluginRespondingWith(202):   "p.lua:4",
 	} {
 		s.writePlugin("p", source)
@@ -181,6 +181,7 @@ func (s pluginSite) testApplyCommands() {
 	// A version with a syntax error is refused, and so is one that calls os.exit.
 	expectOutputContains(s.t, apply("\nreturn { access = "), "nothing is changed", "applied/applied.lua:2")
 	expectOutputContains(s.t, apply("\n\nos.exit() "+pluginRespondingWith(203)), "nothing is changed", "applied/applied.lua:3")
+	// `apply NAME -f FILE` stores the file under NAME. That fails for "taken", because the plugin folder has a plugin of that name.
 	expectOutputContains(s.t, s.Output("apply", "taken", "-f", file), "taken.lua defines it")
 
 	fromStdin := s.Command("apply", "-f", "-", "applied.lua")
@@ -283,13 +284,13 @@ func (s pluginSite) testOutgoingCalls() {
 	server.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
 	server.StartTLS()
 	s.t.Cleanup(server.Close)
-	// Both Services lead to the server, but its certificate names only "service". The plugin "ask" calls a URL, and responds with the status
-	// that it gets. The server always returns 418 (I'm a teapot), so 418 means that the call has worked. The route "untrusted" lacks the CA,
-	// "misnamed" calls the other Service, and "denied" calls the forbidden address 0.0.0.0.
+	// Both Services lead to the server, but its certificate names only "service".
 	for _, name := range []string{"service", "misnamed"} {
 		s.apply("service-"+name, product.Service{Name: name}.At(server.Listener.Addr().String()))
 	}
 	s.applyConfigMap("ca", "ca.crt", string(product.CertificatePEM(authority)))
+	// The plugin "ask" calls a URL, and responds with the status that it gets. The server always returns 418 (I'm a teapot), so 418 means that
+	// the call has worked. In the URLs, $NAMESPACE stands for the site's namespace.
 	s.writePlugin("ask",
 		`return { schema = { url = { type = "url" } }, access = function(r, config) r:respond(assert(r:call(config.url)).status) end }`)
 	s.routeWithPlugin("verified", "name: ask, ca: ca, config: {url: 'https://service.$NAMESPACE.svc:80'}")
@@ -297,9 +298,9 @@ func (s pluginSite) testOutgoingCalls() {
 	s.routeWithPlugin("misnamed", "name: ask, ca: ca, config: {url: 'https://misnamed.$NAMESPACE.svc:80'}")
 	s.routeWithPlugin("denied", "name: ask, config: {url: '"+strings.Replace(server.URL, "127.0.0.1", "0.0.0.0", 1)+"'}")
 	s.awaitResponse(get("/verified"), "418")
-	s.expectResponse(get("/untrusted"), "502")
-	s.expectResponse(get("/misnamed"), "502")
-	s.expectResponse(get("/denied"), "503")
+	s.expectResponse(get("/untrusted"), "502") // the policy lacks the CA
+	s.expectResponse(get("/misnamed"), "502")  // the certificate is not valid for the Service "misnamed"
+	s.expectResponse(get("/denied"), "503")    // 0.0.0.0 is a forbidden address
 	s.awaitProblem("denied", "AddressRefused")
 }
 
@@ -315,6 +316,7 @@ func (s pluginSite) testWithCompressionAndCache() {
 	reads := map[string]string{"one": `r:header("X-Badge")`, "all": `r:headers()["x-badge"]`, "cookie": `r:cookie("badge")`}
 	for name, read := range reads {
 		s.writePlugin(name, "return { access = function(r) if not "+read+" then r:respond(401) end end }")
+		// Without ignoreCookies, a request with the cookie would bypass the cache.
 		s.applyPolicy(name, "plugins: [{name: "+name+"}], cache: {ttl: 1h, ignoreCookies: [badge]}")
 		s.applyIngress(name, "/"+name, name)
 	}

@@ -93,6 +93,7 @@ func testLargeSessionIsSplit(s *site, _ *fakeOIDCProvider) {
 	if len(parts) != 2 {
 		s.t.Fatalf("the session has %d cookies, want 2", len(parts))
 	}
+	// Unlike user.load, get does not imitate a page load. So without a valid session, it gets 401 instead of a redirect to the login.
 	for _, part := range parts {
 		s.expectResponse(get(app+"/", "Cookie: "+part.String()), "401")
 	}
@@ -211,15 +212,16 @@ func testSessionSharedAcrossDomain(s *site, provider *fakeOIDCProvider) {
 func testDomainCookieIsHiddenFromOtherNamespaces(s *site, _ *fakeOIDCProvider) {
 	s.applyPolicy("login", oidcLoginSpec("cookieDomain: $HOST"))
 	app := s.subdomainIngress("app", "/", "login")
-	tenant := s.addSite(s.t)
+	tenant := s.addSite(s.t) // another namespace, with its own hostname
 	unrelated := tenant.subdomainIngress("unrelated", "/", "")
 	tenant.host = s.host // The tenant's next two Ingresses lie within the cookie's domain.
 	plain := tenant.subdomainIngress("a.b", "/", "")
 	filtered := tenant.subdomainIngress("c", "/", "", "configuration-snippet", "proxy_set_header X-Copy $http_cookie;")
 	user := s.newBrowser()
 	user.logIn(app, 50)
-	// The request goes to the logout path, because only there does a browser also send the cookie with the ID token. The backend must get only
-	// the two cookies in keptCookies. The second has a name like a login cookie, but belongs to Gateway API's sessionPersistence.
+	// Take the cookies that the browser would send to the logout path, because only there does it also send the cookie with the ID token. Add
+	// one more session cookie, which must be removed too, and the two in keptCookies, which must reach the backend. The second of those has a
+	// name like a login cookie, but belongs to Gateway API's sessionPersistence.
 	const keptCookies = "a=1; headgate-session-0123abcd=pod"
 	cookies := user.cookieHeader(plain+"/.headgate/logout") + "; __Secure-headgate-session-a=b; " + keptCookies
 	expectSessionCookiesRemoved := func() {

@@ -34,7 +34,7 @@ func sessionCookieHeader(t *testing.T, response httpclient.Response) string {
 // runCLI runs a command as if the user alice had called it with sudo.
 func TestAuthenticationAndAuthorization(t *testing.T) {
 	t.Parallel()
-	h := newHost(t, standalone).start(t)
+	h := newHost(t, standalone).start(t) // standalone is the line of headgate.yaml for running without a cluster
 	sameOrigin := "Origin: http://" + h.dashboard
 	viewerToken := h.runCLI(t, 0, "token", "create", "wall") // "wall" is the token's name, and viewer is the default role
 	link := h.runCLI(t, 0, "dashboard")
@@ -152,7 +152,10 @@ func TestProxyListenerWinsPortConflictWithDashboard(t *testing.T) {
 func TestDashboardPublishedThroughIngress(t *testing.T) {
 	t.Parallel()
 	const hostHeader = "Host: edge.test"
+	// The two indented lines belong to the "dashboard:" section of the configuration.
 	h := newHost(t, "  url: https://edge.test/\n  service: edge/dashboard\nstandalone: true\nupstreams: {}").start(t)
+	// Create the Service edge/dashboard and an Ingress for it. The arguments of ingress are its name with further metadata, its hostname and
+	// its Service.
 	h.callAPI(t, 200, "PUT /manifests/dashboard", `{apiVersion: v1, kind: Service, metadata: {name: dashboard, namespace: edge},
 	    spec: {ports: [{port: 80}]}}
 `+ingress("dashboard, namespace: edge", "edge.test", "dashboard"))
@@ -171,11 +174,11 @@ func TestDashboardPublishedThroughIngress(t *testing.T) {
 	sendRequest(t, 200, "POST", public+"/api/v1/accept", "", hostHeader, sessionCookieHeader(t, login), "Origin: https://edge.test")
 	awaitLine(t, stream, `for alice from 127.0.0.1","action":"accept"`)
 
-	// Other namespaces can neither add a path to the dashboard's hostname nor route to a loopback address. With "?force", the API accepts
-	// objects despite their problems.
+	// Another namespace cannot add a path to the dashboard's hostname. With "?force", the API accepts an object despite its problems.
 	foreignIngress := strings.Replace(ingress("other", "edge.test", "web"), "path: /", "path: /api", 1)
 	assertContains(t, h.callAPI(t, 200, "PUT /manifests/other?force", foreignIngress).Body, "reserved for the dashboard")
 	sendRequest(t, 401, "GET", public+"/api/v1/status", "", hostHeader)
+	// Only edge/dashboard may lead to a loopback address. A Service of that name in another namespace is refused.
 	assertContains(t,
 		h.callAPI(t, 422, "PUT /manifests/other", startBackend(t, "dashboard")+ingress("other", "other.test", "dashboard")).Body, "loopback")
 }

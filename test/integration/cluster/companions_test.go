@@ -105,6 +105,7 @@ func (f companionFixture) awaitCompanion(t *testing.T, want string) (found *core
 	t.Helper()
 	product.Eventually(t, func() (err error) {
 		found, err = f.Client.CoreV1().Services(f.namespace).Get(t.Context(), "headgate-np-web", metav1.GetOptions{})
+		// After an error, Get returns an empty Service, so `found` is never nil.
 		got := found.Spec.Selector["app"]
 		for _, port := range found.Spec.Ports {
 			got += " " + port.TargetPort.String()
@@ -125,12 +126,13 @@ func companionsAreMaintained(t *testing.T, cluster *apiserver.Cluster) {
 	kubeconfig := filepath.Join(t.TempDir(), "green.kubeconfig")
 	fixture := companionFixture{Cluster: cluster, namespace: cluster.Namespace(t, "shop")}
 	flags := "--service-account headgate-system/green --endpoints-only --companions --namespaces " + fixture.namespace
-	// runBootstrap checks the exit code, and that the output contains the given text. A second run must change nothing.
+	// runBootstrap checks the exit code, and that the output contains the given text.
 	const exitOK = 0
 	output := runBootstrap(t, cluster.KubeconfigPath, flags+" --out "+kubeconfig, exitOK, "created ValidatingAdmissionPolicyBinding")
 	if strings.Contains(output, "IngressClass") || strings.Contains(output, "CustomResourceDefinition") {
 		t.Errorf("--endpoints-only has created more than roles: %s", output)
 	}
+	// A second run must change nothing.
 	runBootstrap(t, cluster.KubeconfigPath, flags, exitOK, "unchanged ValidatingAdmissionPolicy green-companions")
 	// The new account must have the permissions for endpoints and companions in the test's namespace, but no access to Secrets.
 	options := rbac.From(newConfig("", []string{fixture.namespace}, "")).ForEndpoints()
@@ -216,7 +218,7 @@ func (f companionFixture) checkAdmissionPolicy(t *testing.T, valid *corev1.Servi
 			t.Errorf("the policy does not deny a Service with %s: %v", name, err)
 		}
 	}
-	// With the roles for Gateway Services, a Gateway is allowed as the owner too.
+	// Grant the roles with which headgate manages the Services of Gateways. The policy must then accept a Gateway as the owner too.
 	f.Apply(t, string(rbac.YAML(rbac.Options{
 		Namespaces: []string{f.namespace}, WritesStatus: true, GatewayServices: true, LeaseNamespace: "headgate-system", LeaseName: "edge-status",
 		Account: rbac.Account{Namespace: "headgate-system", Name: "green"},

@@ -64,6 +64,7 @@ func TestGatewayAPI(t *testing.T) {
 // reported errors.
 func (g *gatewayFixture) testLateInstallation(t *testing.T) {
 	host := g.startHost(t)
+	// The one unreadable kind is GatewayClass. The host watches the other kinds only after it has seen a GatewayClass of its own.
 	if s := awaitFirstSnapshot(t, host.Source); len(s.Faults) > 0 || len(s.UnreadableKinds) != 1 ||
 		s.UnreadableKinds[0].Cause != snapshot.NotInstalled {
 		t.Errorf("without CRDs: %v %v", s.Faults, s.UnreadableKinds)
@@ -83,8 +84,8 @@ func (g *gatewayFixture) testLateInstallation(t *testing.T) {
 		t.Errorf("with the old roles: %v %v", s.Faults, s.UnreadableKinds)
 	}
 
-	// Grant all roles except that for BackendTLSPolicies. A route might need such a policy, so the snapshot must hide all routes, although the
-	// host can read them.
+	// Grant all roles except that for BackendTLSPolicies. The host can then read the routes, so HTTPRoute leaves UnreadableKinds. But a route
+	// might need such a policy, so the snapshot must still contain no routes.
 	g.grantAllExcept(t, "backendtlspolicies")
 	s := awaitSnapshot(t, host.Source, func(s *snapshot.Snapshot) error {
 		if len(s.Faults) != 1 || !strings.Contains(s.Faults[0].Message, "--gateway-api | kubectl apply -f -; until then no route") {
@@ -128,8 +129,10 @@ func (g *gatewayFixture) testRouteStatus(t *testing.T) {
 		parentStatus("z", "example.org/other"), parentStatus("stale", "headgate.io/ingress"), parentStatus("web", "headgate.io/ingress"),
 		parentStatus("a", "example.org/other")), "status")
 	host := g.startHost(t)
-	// "stale" is not a parent of the route, so headgate must remove that entry. Its entry for "web" then has the index 1. In that entry,
-	// headgate must keep the foreign condition Seen and the time of Accepted, and add a condition for the missing backend "absent".
+	// The template checks three things, separated by semicolons:
+	//   - headgate removes the entry "stale", which is not a parent of the route. Its entry for "web" then has the index 1.
+	//   - That entry keeps the foreign condition Seen, and gains a condition for the missing backend "absent".
+	//   - Its condition Accepted keeps the time from 2020, because it has not changed.
 	g.awaitJSONPath(t, route,
 		parents+"; {.status.parents[1].conditions[*].reason}; {.status.parents[1]."+acceptedCondition+".lastTransitionTime}",
 		"z web a; Seen Accepted BackendNotFound; 2020-01-01T00:00:00Z")
@@ -208,7 +211,7 @@ func (g *gatewayFixture) testInfrastructureService(t *testing.T) {
 	g.awaitJSONPath(t, service, "{.metadata.labels.a}{.metadata.annotations.b}{.metadata.labels.c} {.metadata.labels.theirs}", "three kept")
 	// Without spec.infrastructure, headgate deletes both objects.
 	g.Apply(t, g.manifest("Gateway/web", plainGateway))
-	g.awaitJSONPath(t, service, "", `services "web-headgate" not found`)
+	g.awaitJSONPath(t, service, "", `services "web-headgate" not found`) // for a missing object, the result is the error message
 	awaitText(t, "not found", func() any { return g.getJSONPath(t, slice, "") })
 }
 
@@ -220,7 +223,7 @@ func (g *gatewayFixture) testRestartWithoutPermissions(t *testing.T) {
 	host.stop()
 	g.Delete(t, "apiVersion: rbac.authorization.k8s.io/v1\nkind: ClusterRole\nmetadata: {name: headgate-gateway-api}\n---\n"+
 		"apiVersion: rbac.authorization.k8s.io/v1\nkind: ClusterRole\nmetadata: {name: headgate-optional}")
-	// Wait until the deletion of the roles has taken effect.
+	// Wait until the deletion has taken effect. The permission for Nodes comes from headgate-optional, which was deleted last.
 	const wantAllowed = false
 	awaitPermission(t, clientOf(t, g.settings.Kubeconfig), rbac.Rule{Resource: "nodes"}, []string{"watch"}, wantAllowed)
 	g.Delete(t, g.manifest("HTTPRoute/third", ""))

@@ -27,10 +27,6 @@ import (
 // waits for a snapshot that passes a check.
 //
 // Some kinds, such as Nodes, are optional: the watcher reads them only for a "feature" that needs them, and keeps working if it cannot.
-// ConfigMaps and most Secrets are read only by name. Want requests them, and reports whether they have been fetched.
-//
-// newConfig(kubeconfig, namespaces, defaultCertificate) returns headgate's default configuration with these settings.
-// runDoctor returns the lines of `headgate doctor` by area, such as "rbac".
 
 // sampleOf returns the snapshot's object of this kind that is named "sample". testdata/kinds.yaml has one for each kind.
 func sampleOf(kind snapshot.Kind, s *snapshot.Snapshot) snapshot.Object {
@@ -51,7 +47,7 @@ func allFeatures() (features []snapshot.Feature) {
 // grantRoles applies the basic roles and those for the given features, and returns a kubeconfig for their ServiceAccount.
 func grantRoles(t *testing.T, cluster *apiserver.Cluster, features []snapshot.Feature) string {
 	t.Helper()
-	options := rbac.From(newConfig("", nil, ""))
+	options := rbac.From(newConfig("", nil, "")) // the default configuration: no kubeconfig, all namespaces, no default certificate
 	options.Features = features
 	cluster.Apply(t, string(rbac.YAML(options, "test"))) // "test" appears only in the YAML's header comment
 	kubeconfig := cluster.ServiceAccountKubeconfig(t, options.Account.Namespace, options.Account.Name)
@@ -67,6 +63,7 @@ func TestEveryKindIsRead(t *testing.T) {
 	cluster.Install(t, snapshot.Kinds()...)
 	cluster.Apply(t, product.Read(t, "testdata/kinds.yaml"))
 	source, _ := startSource(t, kubewatch.Config{Kubeconfig: grantRoles(t, cluster, allFeatures()), Features: allFeatures()})
+	// The watcher reads a ConfigMap only on request. Want requests it, and reports whether it has been read yet.
 	awaitSnapshot(t, source, func(s *snapshot.Snapshot) error {
 		if !source.ConfigMaps().Want([]snapshot.Key{{Namespace: "default", Name: "sample"}}) {
 			return fmt.Errorf("the ConfigMap is not read yet: %v", s.ConfigMaps)
@@ -181,8 +178,8 @@ func TestOptionalKindsComeAndGo(t *testing.T) {
 		return s
 	}
 
-	awaitCauses(snapshot.Forbidden, snapshot.NotInstalled) // neither the roles nor the CRDs exist yet
-	lines := runDoctor(t, newConfig(kubeconfig, nil, ""))["rbac"]
+	awaitCauses(snapshot.Forbidden, snapshot.NotInstalled)        // neither the roles nor the CRDs exist yet
+	lines := runDoctor(t, newConfig(kubeconfig, nil, ""))["rbac"] // the lines of `headgate doctor` in the area "rbac"
 	warnsAbout := func(index int, resource string) bool {
 		return lines[index].Verdict == doctor.Warn && strings.Contains(lines[index].Message, "may not list, watch "+resource)
 	}
@@ -265,7 +262,7 @@ spec: {group: projectcalico.org, version: v3, groupPriorityMinimum: 1500, versio
 	}
 	cluster.Delete(t, aggregated)
 	// Next, imitate an aggregated server that is up. Such a server has BlockAffinities but no IPAMBlocks, which is how headgate tells it from
-	// the real CRDs. Install normally adds the CRD for IPAMBlocks, which RequiredSibling names, so clear that field.
+	// the real CRDs. Install would also add the CRD that RequiredSibling names, which is IPAMBlocks. So clear that field.
 	mirror := v3
 	mirror.RequiredSibling = ""
 	cluster.Install(t, mirror)
@@ -297,7 +294,7 @@ func TestPasswordsAreReadInMetalLBsNamespaceOnly(t *testing.T) {
 	}
 	source, _ := startSource(t, kubewatch.Config{Kubeconfig: grantRoles(t, cluster, nil), MetalLBNamespace: keys[0].Namespace})
 	awaitSnapshot(t, source, func(s *snapshot.Snapshot) error {
-		if fetched := source.Want(keys); !fetched {
+		if fetched := source.Want(keys); !fetched { // Want requests the Secrets by name
 			return fmt.Errorf("the Secrets %v are not fetched yet", keys)
 		}
 		if len(s.Secrets) != 1 || s.Secrets[0].Key != keys[0] {

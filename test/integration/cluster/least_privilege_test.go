@@ -49,17 +49,14 @@ subjects: [{kind: ServiceAccount, namespace: headgate-system, name: headgate}]
 
 // The subtests check the ways to restrict headgate's RBAC permissions. They share a cluster and depend on their order. The first one
 // switches to the mode "--secrets granted", in which headgate reads Secrets only in namespaces that have a secretsGrant.
-//
-// The tests use these helpers:
-//   - runBootstrap runs `headgate bootstrap` with the given flags, and checks its exit code and fragments of its output.
-//   - newConfig(kubeconfig, nil, "") is the default configuration: all namespaces, and no default certificate.
-//   - awaitPermission waits until the API server allows the verbs (true) or denies them (false).
-//   - product.AwaitText and awaitText wait until a function's result contains a text.
 func TestLeastPrivilege(t *testing.T) {
 	t.Parallel()
 	s := leastPrivilegeFixture{Cluster: apiserver.Start(t), kubeconfigDir: filepath.Join(t.TempDir(), "kubeconfigs")}
 	s.edge1Kubeconfig = filepath.Join(s.kubeconfigDir, "edge1.kubeconfig")
+	// runBootstrap runs `headgate bootstrap` with these flags. It checks the exit code, here 0, and that the output contains the texts.
 	runBootstrap(t, s.KubeconfigPath, "--hosts edge1,edge2 --out "+s.kubeconfigDir, 0, "can read every Secret of the cluster")
+	// Wait until the roles take effect. newConfig("", nil, "") is the default configuration: no kubeconfig, all namespaces, and no default
+	// certificate.
 	awaitRoles(t, s.edge1Kubeconfig, rbac.Rules(rbac.From(newConfig("", nil, ""))))
 
 	t.Run("a running host follows changes of its rights", s.hostFollowsPermissionChanges)
@@ -77,9 +74,9 @@ func (f leastPrivilegeFixture) hostFollowsPermissionChanges(t *testing.T) {
 	f.Apply(t, tlsSecretManifest(bank, "bank")+genericSecret(bank, "users", "Opaque", "one")+tlsSecretManifest(certs, "default")+
 		tlsSecretManifest(certs, "private")+
 		tlsSecretManifest(shop, "shop")+ingress(shop, "a", "a.test")+secretsGrant(shop))
-	// hasSecrets checks that a snapshot has exactly these Secrets. Each is written as "NAME TYPE CA", where CA is the value of its ca.crt. The
-	// Secret "users" has the ca.crt "one". The TLS Secrets have none, so their entries end in a space.
-	const tls = " kubernetes.io/tls "
+	// hasSecrets returns a check that a snapshot has exactly these Secrets. Each is written as "NAME TYPE CA", where CA is the value of its
+	// ca.crt.
+	const tls = " kubernetes.io/tls " // ends in a space, because the TLS Secrets have no ca.crt
 	allSecrets := hasSecrets("bank"+tls, "users Opaque one", "default"+tls, "private"+tls, "shop"+tls)
 	grantedSecrets := hasSecrets("default"+tls, "shop"+tls)
 	// Secrets names the default certificate. Writes lists the write permissions that the watcher checks periodically.
@@ -127,7 +124,8 @@ func (f leastPrivilegeFixture) hostFollowsPermissionChanges(t *testing.T) {
 	t.Log("deleted bindings are reported while the watches are open, and no certificate is lost")
 	// The API server does not end an open watch when its permission is revoked. Only the watcher's periodic check can notice the loss.
 	unbind("headgate-read")
-	product.AwaitText(t, "watch ingresses", missingPermissions)
+	product.AwaitText(t, "watch ingresses", missingPermissions) // waits until the function's result contains the text
+	// Also revoke the grant for shop. The watch on its Secrets stays open, so its certificate must stay in the snapshots.
 	f.Delete(t, secretsGrant(shop))
 	unbind("headgate-status")
 	product.AwaitText(t, "patch services/status", missingPermissions)
@@ -152,6 +150,7 @@ func (f leastPrivilegeFixture) grantedModeIsKept(t *testing.T) {
 	f.Apply(t, secretsGrant(blog))
 	runBootstrap(t, f.KubeconfigPath, "--prune", 0, "only in the namespaces that you grant")
 	client := clientOf(t, f.edge1Kubeconfig)
+	// awaitPermission waits until the API server denies the verbs (false), or allows them (true).
 	awaitPermission(t, client, rbac.Rule{Resource: "secrets"}, []string{"get", "list", "watch"}, false)
 	awaitPermission(t, client, rbac.Rule{Namespace: blog, Resource: "secrets"}, []string{"list"}, true)
 

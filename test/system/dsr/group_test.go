@@ -53,7 +53,7 @@ func awaitObstacle(t *testing.T, h *viplab.Host, text string) {
 func awaitPins(t *testing.T, hosts []*viplab.Host, services ...forward.Service) {
 	t.Helper()
 	settings := filepath.Join(t.TempDir(), "settings")
-	// readPins returns the pins in the host's nftables rules: one map of nodes for each service that has any.
+	// readPins reads the pins from the host's nftables rules. For each service that has pins, it returns a map from flow hash to node.
 	readPins := func(h *viplab.Host) (pins []map[uint32]netip.Addr, err error) {
 		err = h.Namespace.Do(func() error {
 			rules, err := nat.Open(settings, func() {})
@@ -212,6 +212,7 @@ func testSwitchBetweenNATAndDSR(t *testing.T, proxy *viplab.Proxy) {
 	awaitPath(t, lab, viaNAT)
 	requireFlowsIntact(t, "direct return has ended", slices.Concat(natFlows, dsrFlows))
 	awaitPins(t, lab.Hosts, tcpIPv4, tcpIPv6) // the open DSR connections are pinned to their nodes
+	// InUse means that DSR connections may still be open. Host b has none itself, but must learn about those of host a.
 	product.Until(t, "the host without connections knows that the port is in use", func() bool {
 		return b.Daemon(t).Verdicts()[tcpIPv4.Key].InUse
 	})
@@ -219,8 +220,8 @@ func testSwitchBetweenNATAndDSR(t *testing.T, proxy *viplab.Proxy) {
 	requireFlowsIntact(t, "another host gets the packets", dsrFlows)
 	steerClientTo(t, lab, a)
 
-	// Only host b has an obstacle, a node in another subnet. Host a must report that obstacle too. Direct.On is false on host a, so it only
-	// tests whether DSR is possible, without using it.
+	// Only host b has an obstacle: a node in another subnet. Host a must report that obstacle too. With Direct.On set to false, host a does
+	// not use DSR, and only tests whether it is possible.
 	servicesOfA := modifyEach(dsrServices(50, 51), func(s *forward.Service) { s.Direct.On = false })
 	a.Daemon(t).Set(t.Context(), viplab.DesiredState(servicesOfA...))
 	remoteNode := netip.MustParseAddrPort("198.51.100.7:0")
@@ -230,20 +231,20 @@ func testSwitchBetweenNATAndDSR(t *testing.T, proxy *viplab.Proxy) {
 
 	// Simulate kube-proxy in IPVS mode without strictARP: the node replies to ARP requests for Service addresses, which rules DSR out.
 	clusterIP := netip.MustParseAddr("10.96.0.1")
-	// ipvs returns the services with clusterIP as their ClusterIP, which headgate probes with ARP. The variable changes further below.
-	ipvs := func() []forward.Service {
+	// The returned services have the current value of clusterIP as their ClusterIP. headgate probes that address with ARP.
+	servicesWithClusterIP := func() []forward.Service {
 		return modifyEach(dsrServices(50, 51), func(s *forward.Service) { s.Direct.ClusterIP = clusterIP })
 	}
 	nodes[51].Namespace.AddAddress(t, "lo", netip.PrefixFrom(clusterIP, 32))
 	nodes[51].Namespace.Sysctl(t, "net/ipv4/conf/all/arp_ignore", "0")
-	lab.Serve(t, ipvs()...)
+	lab.Serve(t, servicesWithClusterIP()...)
 	awaitObstacle(t, a, "set ipvs.strictARP")
 	awaitPath(t, lab, viaNAT)
 	// Turn strictARP on.
 	nodes[51].Namespace.Sysctl(t, "net/ipv4/conf/all/arp_ignore", "1")
 	clusterIP = clusterIP.Next() // a new ClusterIP is probed immediately, so the test need not wait
 	nodes[51].Namespace.AddAddress(t, "lo", netip.PrefixFrom(clusterIP, 32))
-	lab.Serve(t, ipvs()...)
+	lab.Serve(t, servicesWithClusterIP()...)
 	awaitObstacle(t, a, "")
 	awaitPath(t, lab, viaDSR)
 }

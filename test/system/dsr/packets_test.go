@@ -102,8 +102,8 @@ func TestPackets(t *testing.T) {
 		t.Errorf("a client on the edge host arrives from %s", flow.Source)
 	}
 
-	// Replace node 50 by node 52. TCP connections must stay on the removed node, while its UDP flows must move.
-	// Afterwards, most flows are on another node than their hash would select.
+	// Replace node 50 by node 52. TCP connections must stay on the removed node, while its UDP flows must move. Afterwards, the hash of most
+	// flows selects another node than before, so only the host's flow table keeps them in place.
 	movedUDPFlows := slices.DeleteFunc(slices.Clone(flows), func(flow *viplab.Flow) bool { return !isUDP(flow) || nodeOf(flow) != 50 })
 	// Before the change, read these UDP flows up to a marker. A retransmitted request may have left a duplicate response from node 50, which
 	// would later look as if the flow had not moved.
@@ -127,9 +127,12 @@ func TestPackets(t *testing.T) {
 	// With an empty flow table, the host must still find a connection's node by its hash. These new connections are on the node that their
 	// hash selects, so they must survive.
 	hashedFlows := openFlows(t, client, 2, dsrServices()[0], dsrServices()[2])
-	// With BGP, further rules pass packets of unknown connections on to other edge hosts, and the DSR rules must take their own packets before
-	// that. The first command creates a table "ring" that imitates those rules: its early chain marks non-SYN packets, and its late chain
-	// drops the packets that DSR has not taken. The second command empties the flow maps of both TCP services.
+	// With BGP, further rules pass the packets of unknown connections on to other edge hosts. The DSR rules must take their own packets before
+	// that. The first nft command imitates those rules in a table "ring". Its early chain marks non-SYN packets, and its late chain drops the
+	// packets that DSR has not taken.
+	//
+	// The second command empties the flow table of both TCP services. Each is a map named tcp/ADDRESS/PORT/flows, with "_" in place of the
+	// colons of an IPv6 address.
 	shell(t, edge, `nft 'add table inet ring; add chain inet ring early { type filter hook prerouting priority %d; }
 		add chain inet ring late { type filter hook prerouting priority %d; }
 		add rule inet ring early tcp dport %d tcp flags & syn == 0 meta mark set %d; add rule inet ring late tcp dport %[3]d drop'
@@ -164,7 +167,8 @@ func TestPackets(t *testing.T) {
 			"add rule inet node df ip protocol udp ip length > 500 ip frag-off & 0x4000 != 0 drop'")
 	}
 	sizes := []int{5000} // a datagram of this size is fragmented
-	// Try out whether this kernel lets a rule clear DF. Only then is an unfragmented datagram, of 1000 bytes, tested too.
+	// A datagram of 1000 bytes is not fragmented. Test that size only if this kernel lets a rule clear DF. To find out, add a trial rule that
+	// clears the flag and then counts the packet, and send a datagram through it. The count stays 0 if clearing fails.
 	shell(t, router, "nft 'add table ip trial; add chain ip trial in { type filter hook prerouting priority 0; }; "+
 		"add rule ip trial in ip frag-off set 0 counter'")
 	openFlows(t, client, 1, dsrServices()[1])

@@ -36,8 +36,8 @@ func TestHungService(t *testing.T) {
 		t.Run(string(tc.protocol), func(t *testing.T) {
 			t.Parallel()
 			gateway := startEdge(t, tc.workers, "") // no further settings
-			// Note the final (): expectUndisturbed runs now, and opens 5 WebSockets. Only the check that it returns is deferred. That check requires
-			// that the WebSockets still work, that a new route takes effect, and that nginx was not reloaded.
+			// expectUndisturbed opens 5 WebSockets now, and returns a check, which the final () defers. The check requires that the WebSockets still
+			// work, that a new route takes effect, and that nginx was not reloaded.
 			defer gateway.expectUndisturbed(t, gateway.client(tc.protocol, neighbourIP), 5)()
 			// Some of these requests must be shed with 503, and all others must wait at the backend.
 			gateway.floodHungBackend(t, gateway.client(tc.protocol, floodIP), flood.Hung, tc.requests)
@@ -96,7 +96,7 @@ func TestSlowClients(t *testing.T) {
 			t.Parallel()
 			gateway := startEdge(t, 1, "") // one worker
 			neighbour := gateway.client(tc.protocol, neighbourIP)
-			defer gateway.expectUndisturbed(t, neighbour, 5)()
+			defer gateway.expectUndisturbed(t, neighbour, 5)() // 5 WebSockets must survive the flood
 			finishOlderRequest := beginRequest(t, gateway.client(flood.HTTP1, neighbourIP), flood.PartialHeaders)
 
 			slow := gateway.client(tc.protocol, floodIP)
@@ -204,6 +204,7 @@ func TestTrustedProxyHasNoLimitByAddress(t *testing.T) {
 	for range workerConnections / 2 {
 		uploads = append(uploads, beginRequest(t, proxy, flood.PartialBody))
 	}
+	// Here the trusted proxy takes the place of the neighbour, so its requests must succeed after each batch.
 	var flooder flood.Flood
 	floodInBatches(t, proxy, workerConnections, func(count int) {
 		flooder.Stall(t.Context(), gateway.client(flood.HTTP1, floodIP), flood.PartialBody, count)
@@ -234,8 +235,8 @@ func TestIdleBackendConnectionsAreReclaimed(t *testing.T) {
 	flooder.Request(t.Context(), client, "burst", burst)
 	flooder.Wait()
 
-	// The idle connections take a third of the worker's connections. So the WebSockets can fill 75 % only if the worker closes idle ones. Try
-	// to open more WebSockets than fit.
+	// Try to open more WebSockets than fit. The idle connections take a third of the worker's connections, so the WebSockets can reach 75 %
+	// only if the worker closes idle ones.
 	open, err := client.OpenWebSockets(t.Context(), workerConnections)
 	defer open.CheckAndClose()
 	// Each WebSocket takes two connections: one to the client and one to the backend.
