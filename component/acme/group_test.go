@@ -18,14 +18,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// These tests check how two gateway hosts coordinate ACME orders. Each name has a record that both hosts replicate. A host locks the name
-// in that record before it orders. Normally only the leader orders, and host a is the leader because its name sorts first.
-//
-// The tests use these functions:
-//   - isDue(record, now) reports whether a host would order the certificate at that time.
-//   - syncRecords exchanges the records with the other host.
-//   - issuedRecord returns the record of a.test, with a 90-day certificate that host a ordered at the fixed time issuedAt.
-//   - wantsDigest returns a hash of the CA's URL and of the names that need certificates, or "" if the host cannot order.
+// These tests check how two gateway hosts coordinate ACME orders. Each domain name has a record that both hosts replicate. A host locks the
+// name in that record before it orders. Normally only the leader orders, and host a is the leader because its name sorts first.
 
 // fakeChannel connects a host directly to one other host. If err is set, all requests fail.
 type fakeChannel struct {
@@ -60,7 +54,7 @@ func newHostPair(t *testing.T, caOfA, caOfB string) (a, b *scheduler) {
 	a, b = start("a", caOfA), start("b", caOfB)
 	a.cfg.Group.(*fakeChannel).to = b
 	b.cfg.Group.(*fakeChannel).to = a
-	a.syncRecords(t.Context())
+	a.syncRecords(t.Context()) // exchanges the records with the other host
 	b.syncRecords(t.Context())
 	return a, b
 }
@@ -77,16 +71,18 @@ func (s *scheduler) lockName(ctx context.Context) *replica.Record {
 
 const theCA, anotherCA = "https://ca.test", "https://another.test"
 
-// The setting acme.ca is changed on one host after the other. Meanwhile, the hosts must not keep replacing each other's certificates
-// or cancelling each other's backoff. Host b, which started an hour ago, may only override what host a did before that start.
+// An administrator changes the setting acme.ca on one host after the other, and restarts each host. Here, host b already has the new CA,
+// and host a still has the old one. The hosts must not keep replacing each other's certificates, or cancelling each other's backoff after a
+// failed order. So host b may override only the records that host a wrote before host b restarted.
 func TestHostsWithDifferentCAs(t *testing.T) {
+	// Host a wrote two records at the fixed time issuedAt. This one is for a failed order, and the one from issuedRecord has a certificate.
 	failed := &replica.Record{
 		Name: "a.test", State: replica.State{Writer: "a", Started: issuedAt, FailedCA: theCA, RetryAt: issuedAt.Add(60 * day)},
 	}
 	for what, r := range map[string]*replica.Record{"certificate": issuedRecord(t, replica.State{}), "backoff": failed} {
 		_, b := newHostPair(t, theCA, anotherCA)
-		// Host b has been running for an hour. Both records date from issuedAt. If that is 30 minutes ago, host a wrote the record after b's
-		// start. If it is 2 hours ago, host a wrote it before.
+		// isDue reports whether b would order a certificate at the given time. Host b restarted an hour ago. So it must respect a record that is
+		// 30 minutes old, and override one that is 2 hours old.
 		if b.isDue(r, issuedAt.Add(30*time.Minute)) {
 			t.Errorf("b undoes the %s that a has got since b started", what)
 		}
@@ -101,7 +97,7 @@ func TestHostsWithDifferentCAs(t *testing.T) {
 	}
 }
 
-// Host a locks a name, and then stops responding. Host b may take over the order only after it has given host a up.
+// Host a locks a name, and then stops responding. Host b may take over the order only after host a has been silent for memberTimeout.
 func TestOrderIsTakenOverOnlyAfterTheMemberTimeout(t *testing.T) {
 	a, b := newHostPair(t, theCA, theCA)
 	r := a.lockName(t.Context())
@@ -110,7 +106,7 @@ func TestOrderIsTakenOverOnlyAfterTheMemberTimeout(t *testing.T) {
 	if b.group.isLeader() || b.isDue(r, time.Now()) {
 		t.Error("b orders, too")
 	}
-	b.group.members["a"].lastResponse = time.Now().Add(-time.Minute) // well beyond the member timeout of 10 s
+	b.group.members["a"].lastResponse = time.Now().Add(-time.Minute) // well beyond memberTimeout, which is 10 s
 	b.syncRecords(t.Context())
 	if !b.group.isLeader() || !b.isDue(r, time.Now()) {
 		t.Error("b does not take over")
@@ -149,13 +145,13 @@ func TestAHostWithoutAProxyOrdersForTheOthers(t *testing.T) {
 
 func TestAHostThatCannotReadItsFilesServesTheCertificatesOfOthers(t *testing.T) {
 	a, b := newHostPair(t, theCA, theCA)
-	a.store.Merge(issuedRecord(t, replica.State{Version: 1}))
+	a.store.Merge(issuedRecord(t, replica.State{Version: 1})) // gives host a a certificate for a.test
 	// Replace the folder of b with an empty file.
 	if err := errors.Join(os.Remove(b.cfg.Dir), os.WriteFile(b.cfg.Dir, nil, 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	loadErr := b.loadRecords(t.Context())
-	offersToOrder := b.wantsDigest() != ""
+	offersToOrder := b.wantsDigest() != "" // a host that cannot order sends the other hosts an empty digest
 	if loadErr == nil || offersToOrder {
 		t.Error("b offers to order although its folder cannot be read")
 	}
@@ -179,8 +175,8 @@ func TestAHostThatCannotReadItsFilesServesTheCertificatesOfOthers(t *testing.T) 
 	}
 }
 
-// A daemon that restarts while the Kubernetes API server (its source) is down cannot know which names need certificates. It must keep
-// renewing the certificates that its proxy still serves.
+// The daemon's "source" is the Kubernetes API server. A daemon that restarts while its source is down cannot know which names need
+// certificates. It must keep renewing the certificates that its proxy still serves.
 func TestServedCertificatesAreRenewedWithoutTheSource(t *testing.T) {
 	a, b := newHostPair(t, theCA, theCA)
 	a.store.Merge(issuedRecord(t, replica.State{Version: 1}))
@@ -212,16 +208,18 @@ func TestServedCertificatesAreRenewedWithoutTheSource(t *testing.T) {
 	if m.whyCannotOrder() == nil {
 		t.Error("the host orders before its source has had time to answer")
 	}
-	m.group.startedAt = time.Now().Add(-time.Minute) // now the source has had its time
+	m.group.startedAt = time.Now().Add(-time.Minute) // A starting host waits only 30 s for its source.
 	if err := m.whyCannotOrder(); err != nil {
 		t.Errorf("the host renews nothing: %v", err)
 	}
-	// Host b has read the same names from the API server. It must not defer to the restarted host, which has only inferred them.
+	// The restarted host would miss new names, so host b must not accept it as the leader. A host follows only a leader with the same
+	// wantsDigest, which is a hash of the CA and of the wanted names. The digests must therefore differ, even if b reads the same names from
+	// the API server.
 	b.Want(m.wanted)
-	if b.wantsDigest() == m.wantsDigest() { // with equal digests, b would accept this host as the leader
+	if b.wantsDigest() == m.wantsDigest() {
 		t.Error("a member that has read the source leaves the orders to this host")
 	}
-	// The source finally responds, and no object needs a certificate.
+	// The source finally responds, and the first build of its objects needs no certificate.
 	m.Want(nil)
 	if len(m.List()) > 0 {
 		t.Errorf("%+v stays managed although the first build does not ask for it", m.List())

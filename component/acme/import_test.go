@@ -21,10 +21,6 @@ import (
 
 // These tests import certificates that another program has obtained into the ACME store, from which they are served and later renewed.
 // The dates in the expectations count from issuedAt, which is 2027-01-01.
-//
-// A scheduler decides when to order certificates. Want sets the names that need one, isDue reports whether a stored record needs an order
-// at a given time, and List returns the status of each name. theCA is the URL of an ordinary CA, and "staging" is Let's Encrypt's staging
-// CA, whose certificates clients do not trust.
 
 // signer is a test CA that signs certificates directly, without ACME.
 type signer struct {
@@ -52,7 +48,10 @@ func (s signer) issue(from time.Time, lifetime time.Duration, names ...string) I
 	return s.sign(x509.Certificate{DNSNames: names, NotBefore: from, NotAfter: from.Add(lifetime)})
 }
 
-// newSingleHostScheduler returns the scheduler of a single gateway host, without starting it. The test controls its clock through now.
+// newSingleHostScheduler returns the scheduler of a single gateway host, without starting it. A scheduler decides when to order
+// certificates. The test controls its clock through now.
+//
+// ca is either theCA, the URL of an ordinary CA, or "staging" for Let's Encrypt's staging CA, whose certificates clients do not trust.
 func newSingleHostScheduler(dir, ca string, now *time.Time) *scheduler {
 	m := New(Config{
 		ACME: config.ACME{CA: ca}, Host: "a", Dir: dir, Now: func() time.Time { return *now }, Log: slog.New(slog.DiscardHandler),
@@ -72,7 +71,7 @@ func (s *scheduler) finishOrder(ctx context.Context, name string, certificate Im
 		s.storeOutcome(ctx, name, replica.Issued{}, failure{err: errors.New("the validation has failed")})
 		return
 	}
-	// Number must grow with each certificate of a name. The empty failure means success.
+	// Number orders the certificates of a name. It must grow, and must be at least the Unix time of the order. failure{} means success.
 	s.storeOutcome(ctx, name, replica.Issued{
 		Number: max(r.Issued.Number+1, s.ca.now().Unix()), By: s.cfg.Host, CA: s.cfg.Directory(),
 		Chain: []byte(certificate.Chain), Key: replica.Key(certificate.Key),
@@ -91,14 +90,16 @@ func mustImport(t *testing.T, s *scheduler, request ImportRequest) ImportResult 
 func TestAnImportedCertificateIsReplacedWhenItIsDue(t *testing.T) {
 	now := issuedAt.Add(10 * day)
 	s := newSingleHostScheduler(t.TempDir(), theCA, &now)
-	s.Want([]claim.Order{{Name: "a.test"}})
+	s.Want([]claim.Order{{Name: "a.test"}})               // sets the names that need a certificate
 	s.finishOrder(t.Context(), "a.test", ImportRequest{}) // this order fails, as if DNS still pointed at the previous gateway
 	result := mustImport(t, s, newSigner("old").issue(issuedAt, 90*day, "a.test", "*.a.test", "b.test"))
 	if got := result.Outcome(); got != "imported=[*.a.test a.test b.test]" {
 		t.Errorf("the outcome is %s", got)
 	}
-	// Each name gets a note on its renewal, in the order above. The wildcard needs the setting acme.wildcards. a.test is renewed after 60
-	// days. b.test is renewed only once some object asks for it.
+	// Each name gets a note on its renewal:
+	//   - *.a.test can be renewed only with the setting acme.wildcards.
+	//   - a.test is renewed after 60 days.
+	//   - b.test is renewed only once a Kubernetes object asks for it.
 	for i, want := range []string{"acme.wildcards", "from 2027-03-02", "once an object asks"} {
 		if note := result.Names[i].Note; !strings.Contains(note, want) {
 			t.Errorf("the note of %s is %q, want %q in it", result.Names[i].Name, note, want)
@@ -108,8 +109,9 @@ func TestAnImportedCertificateIsReplacedWhenItIsDue(t *testing.T) {
 		t.Errorf("the name is listed as %+v, want it valid, imported and without an error", got)
 	}
 	r := s.store.Get("a.test")
+	// isDue reports whether the scheduler would order a new certificate at that time.
 	if s.isDue(r, issuedAt.Add(59*day)) || !s.isDue(r, issuedAt.Add(60*day)) {
-		t.Error("it is not due after two thirds of its lifetime")
+		t.Error("want the renewal to become due after 60 days, which is two thirds of the lifetime")
 	}
 	const unspecifiedReason = 0
 	if err := s.Revoke(t.Context(), "a.test", unspecifiedReason); err == nil || !strings.Contains(err.Error(), "was imported") {
@@ -217,7 +219,7 @@ func TestUnusableCertificatesAreNotImported(t *testing.T) {
 		"expired at 2026-12-31T00:00:00Z":            ca.issue(now.Add(-2*day), day, "a.test"),
 		"not valid before 2027-01-02T00:00:00Z":      ca.issue(now.Add(day), day, "a.test"),
 		"staging environment":                        newSigner("(STAGING) Some Name").issue(now, day, "a.test"),
-		"no host name":                               ca.issue(now, day, "account https://ca.test"),
+		"no host name":                               ca.issue(now, day, "account https://ca.test"), // its only name is not a valid hostname
 		// The certificate points to its issuer's certificate, which the chain lacks.
 		"fullchain.pem": issueWith(func(c *x509.Certificate) {
 			c.IssuingCertificateURL = []string{"http://ca.test/"}
@@ -257,16 +259,18 @@ func TestAStagingCertificateDoesNotReplaceATrustedOne(t *testing.T) {
 	if got := staging.List()[0]; got.Issuer != "CN=trusted" || got.State != Valid || got.Note != stagingNote {
 		t.Errorf("after the order, the name is listed as %+v", got)
 	}
+	// Further staging orders are pointless until the trusted certificate expires, after 90 days.
 	if staging.isDue(r, issuedAt.Add(89*day)) || !staging.isDue(r, issuedAt.Add(90*day)) {
-		t.Error("the staging CA is not left alone until the trusted certificate expires")
+		t.Error("want the next order at the staging CA to become due after 90 days")
 	}
 	// The trusted certificate is now overdue for renewal, which the staging CA cannot provide.
 	now = issuedAt.Add(61 * day)
 	if got := staging.List()[0]; got.State != Failing {
-		t.Errorf("nothing says that the trusted certificate is not renewed: %+v", got)
+		t.Errorf("got %+v, want the state Failing for the overdue certificate", got)
 	}
+	// After a switch back to the ordinary CA, the usual renewal time applies again.
 	if production.isDue(r, issuedAt.Add(59*day)) || !production.isDue(r, issuedAt.Add(60*day)) {
-		t.Error("back at the first CA, the certificate is not renewed at the usual time")
+		t.Error("want the renewal at the ordinary CA to become due after 60 days")
 	}
 }
 

@@ -35,14 +35,15 @@ var siteHosts = []model.HostName{ingressHost, listenerHost, routeHost}
 // site connects the real ACME certificate store to the real builder of the proxy's configuration. The test acts as the CAs, the
 // administrator and the clock.
 type site struct {
-	world     *composetest.World // the Kubernetes objects; Spec and Apply create one from YAML, and Put with nil deletes it
+	// world holds the Kubernetes objects. Apply creates one from its YAML, and Spec from only the YAML of its spec. Put with nil deletes it.
+	world     *composetest.World
 	builder   *compose.Builder
 	scheduler *scheduler // decides when certificates are ordered, and has their store
 	now       time.Time
 	result    *compose.Result
 
 	trusted, untrusted signer // two fake CAs; clients accept only the first
-	// secrets has the certificate in each host's Secret, but only for hosts that reference their Secret.
+	// secrets holds the certificate in each host's Secret. It has no entry for a host whose Ingress or Gateway does not name the Secret.
 	secrets map[model.HostName]*x509.Certificate
 	// referencesSecret says for which hosts the Ingress or Gateway names a Secret. The Gateways' Secrets are in another namespace, so the
 	// Gateways can read them only while hasReferenceGrant is set.
@@ -71,16 +72,17 @@ func TestAServedCertificateNeverGetsWorse(t *testing.T) {
 				s.changeSettings, s.changeSettings, s.order, s.order, s.order, s.passTime, s.passTime,
 				s.importCertificate, s.renewSecret, s.removeSecret, s.toggleGrant, s.editIngress, s.editGateways,
 			}).Draw(t, "event")
-			mayLoseCertificate := event(t)
+			mayLoseCertificate := event(t) // the hosts whose Secret or ReferenceGrant the event has removed
 			s.build()
 			for _, host := range siteHosts {
-				stillValid := s.clientAccepts(before[host], host) && !slices.Contains(mayLoseCertificate, host)
+				// This also requires that the old certificate has not expired during the event.
+				hadValidCertificate := s.clientAccepts(before[host], host) && !slices.Contains(mayLoseCertificate, host)
 				mayReadSecret := s.hasReferenceGrant || host == ingressHost
-				hasSecret := mayReadSecret && s.clientAccepts(s.secrets[host], host)
-				mustHaveCertificate := stillValid || hasSecret
+				hasValidSecret := mayReadSecret && s.clientAccepts(s.secrets[host], host)
+				mustHaveCertificate := hadValidCertificate || hasValidSecret
 				if mustHaveCertificate && s.validCertificate(host) == nil {
 					t.Fatalf("%s has no valid certificate (it had one: %t, its Secret is valid: %t)\n%s%s",
-						host, stillValid, hasSecret, composetest.Dump(s.result), composetest.Problems(s.result))
+						host, hadValidCertificate, hasValidSecret, composetest.Dump(s.result), composetest.Problems(s.result))
 				}
 			}
 		}
@@ -158,7 +160,7 @@ func (s *site) changeSettings(t *rapid.T) []model.HostName {
 	s.builder = compose.New(s.world.Options)
 
 	ca := rapid.SampledFrom([]string{"letsencrypt", "staging", "https://private.test"}).Draw(t, "acme.ca")
-	// The store keeps records in memory even if it cannot save them. So the test needs no folder, and copies the records to the new store.
+	// The store cannot save anything in /dev/null, but still keeps its records in memory. So copy them from the old store to the new one.
 	next := newSingleHostScheduler(os.DevNull, ca, &s.now)
 	if s.scheduler != nil {
 		for _, r := range s.scheduler.store.All() {

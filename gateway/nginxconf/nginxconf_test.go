@@ -19,8 +19,7 @@ import (
 )
 
 // Render turns a routing model and a Layout into nginx.conf. The Layout holds the host-specific values, such as paths and the features of
-// the installed nginx. Its fields KeepProfiles, KeepLogPhase and so on name parts of the running nginx.conf that the new file must keep, so
-// that old routes still work after a reload.
+// the installed nginx.
 
 var update = flag.Bool("update", false, "rewrite the golden files")
 
@@ -120,6 +119,7 @@ func goldenCases() []goldenCase {
 				l.ErrorLog, l.AccessLog = "/var/log/headgate/error.log", "/var/log/headgate/access.log"
 				l.StateLog = "/var/lib/headgate/state.log"
 				l.LuaPath, l.LuaCPath = "/usr/share/lua/5.1/?.lua;/usr/share/lua/5.1/?/init.lua", "/usr/lib/x86_64-linux-gnu/lua/5.1/?.so"
+				// For a moment after a reload, the old routes run with the new nginx.conf. KeepProfiles retains the profiles that they need.
 				l.KeepProfiles = []model.Profile{{BodyClass: model.Body16M}}
 			},
 		},
@@ -138,8 +138,7 @@ func http3Listeners(addresses ...string) []model.Listener {
 }
 
 // protocolModel has a route for each backend protocol, with and without TLS settings and other options. An Identity holds the TLS settings
-// for connections to a backend. Profiles refer to identities and to FastCGI parameters by ID. In a profile, PeerHost means that the route
-// replaces the Host header for the backend.
+// for connections to a backend. Profiles refer to identities and to FastCGI parameters by ID.
 func protocolModel(s model.Settings) model.Model {
 	pem := []byte("-----BEGIN CERTIFICATE-----")
 	m := model.Model{
@@ -159,7 +158,7 @@ func protocolModel(s model.Settings) model.Model {
 	h := &model.Host{Name: "a.test"}
 	for _, p := range []model.Profile{
 		{Protocol: model.ProtocolHTTP, HTTP10: true},
-		{PeerHost: true, BodyBuffer: 1024},
+		{PeerHost: true, BodyBuffer: 1024}, // PeerHost replaces the Host header for the backend. Buffer sizes are in KiB.
 		{Protocol: model.ProtocolGRPC, PeerHost: true, BodyBuffer: 16384},
 		{Protocol: model.ProtocolFastCGI, PeerHost: true, BodyBuffer: 8},
 		{Protocol: model.ProtocolHTTPS},
@@ -181,7 +180,7 @@ func protocolModel(s model.Settings) model.Model {
 	return m
 }
 
-// bufferModel has extreme buffer sizes and retry conditions.
+// bufferModel has extreme buffer sizes and retry conditions. MaxTempFile is in MiB, where -1 means no file. The other sizes are in KiB.
 func bufferModel() model.Model {
 	h := &model.Host{Name: "a.test"}
 	all := model.RetryError | model.RetryTimeout | model.RetryInvalidHeader | model.Retry500 | model.Retry502 |
@@ -273,8 +272,7 @@ func TestNothingFromObjectsIsWritten(t *testing.T) {
 	}
 }
 
-// The daemon decides whether to reload by comparing fields of the Config that Render returns. Each case makes one change, and its booleans
-// say which fields must then differ. The field Globals is a hash of the global settings, which include the default profile.
+// The daemon decides whether to reload by comparing fields of the Config that Render returns. Each case makes one change to the input.
 func TestWhichConfigFieldsChange(t *testing.T) {
 	base := func() (*model.Model, Layout) {
 		return &model.Model{Settings: testSettings(), Listeners: []model.Listener{httpListener("0.0.0.0:80")}}, testLayout()
@@ -290,7 +288,8 @@ func TestWhichConfigFieldsChange(t *testing.T) {
 	}
 	baseline := render(func(*model.Model, *Layout) {})
 	for name, c := range map[string]struct {
-		change                       func(*model.Model, *Layout)
+		change func(*model.Model, *Layout)
+		// These booleans say which fields of the Config must change. Globals is a hash of the global settings, such as the default profile.
 		listeners, profiles, globals bool
 		text                         bool
 	}{
@@ -342,8 +341,9 @@ func TestWhichConfigFieldsChange(t *testing.T) {
 	}
 }
 
-// nginx.conf must run Lua in the log phase, at the end of each request, only if the model or the running configuration needs it. An
-// upstream with the default settings needs it, in order to eject failing endpoints.
+// Lua code in the log phase runs at the end of each request, so nginx.conf must have it only if something needs it. An upstream with the
+// default settings does, in order to eject failing endpoints. If the running nginx has that code (KeepLogPhase), its old routes may need it
+// too.
 func TestLogPhase(t *testing.T) {
 	m := &model.Model{Settings: testSettings(), Listeners: []model.Listener{httpListener("0.0.0.0:80")}}
 	for name, c := range map[string]struct {
@@ -368,8 +368,7 @@ func TestLogPhase(t *testing.T) {
 }
 
 // Render must refuse a profile whose TLS settings (its identity) or FastCGI parameters are missing or invalid. It reports the profile in
-// Config.Refused, and still renders the rest of the file. If no route uses the profile, and it is only kept from the running configuration,
-// Render must drop it without a report.
+// Config.Refused, and still renders the rest of the file.
 func TestRefusedProfiles(t *testing.T) {
 	good := &model.Identity{ID: "0123456789ab", Verify: true, CA: []byte("ca"), Name: "a.test"}
 	with := func(change func(*model.Identity)) *model.Identity {
@@ -429,7 +428,7 @@ func TestRefusedProfiles(t *testing.T) {
 				t.Errorf("the profile is omitted: %t, want %t", omitted, wantRefused)
 			}
 
-			// Move the profile and its settings from the model to the running configuration.
+			// Now no route uses the profile, and it is only kept from the running configuration. Render must drop an invalid one without a report.
 			l.KeepProfiles = []model.Profile{c.profile}
 			l.KeepIdentities = m.Identities
 			l.KeepFastCGI = m.FastCGI

@@ -7,8 +7,8 @@ import (
 	"unicode"
 )
 
-// translate converts the nginx snippets in an Ingress's annotations to headgate's rules. The result has a Finding for each directive
-// that it could not translate. A Finding with IsWarning set is only a warning about a directive that was translated.
+// translate converts the nginx snippets in an Ingress's annotations to headgate's rules. The result has a Finding for each directive that
+// it could not translate. It may also have Findings with IsWarning set, about directives that it did translate.
 func translate(in Ingress) *Result { return new(Translator).Translate(in) }
 
 // outcome classifies a translation. "whole" means fully translated, "reported" means served without some directives, and "closed"
@@ -27,34 +27,38 @@ func outcome(findings []Finding) string {
 //
 // The paths must fail closed if leaving out a directive could remove an access restriction. For example, "deny all;" gives "whole closed":
 // it is fully translated while snippets are enabled, and its paths respond with 503 while they are turned off.
-//
-// acme_shield stands for an unknown directive. In the cases with "\n", the first line lacks its semicolon, so the second line is read as
-// further arguments.
 var outcomesBySnippet = map[string]string{
+	// These directives restrict nothing.
 	"add_header X-Frame-Options deny always;":           "whole reported",
 	"if ($scheme = http) { return 301 https://$host; }": "whole reported",
 	"if ($cors) { return 204; } set $cors 1;":           "whole reported",
-	"deny all;":                                    "whole closed",
-	"location /a { internal; }":                    "whole closed",
-	"limit_except GET { deny all; }":               "whole closed",
-	"more_clear_input_headers X-User;":             "whole closed",
-	`if ($cookie_a = "") { return 302 /login; }`:   "whole closed",
-	"deny all; proxy_cache pages;":                 "reported closed",
-	"deny all; charset utf-8;":                     "reported closed",
-	"deny all; large_client_header_buffers 4 8k;":  "reported closed",
-	"deny all; fastcgi_buffers 64 4k;":             "reported closed",
-	"deny all; charset utf-8\nsatisfy all;":        "closed closed",
-	"charset utf-8\nif ($arg_a) { return 403; }":   "closed closed",
-	"more_clear_input_headers Upgrade;":            "closed closed",
-	"deny all; underscores_in_headers on;":         "closed closed",
-	"deny all; try_files $uri =404;":               "closed closed",
-	"deny all; location /a { try_files a =404; }":  "whole closed",
-	"deny all; location /a { try_files a =200; }":  "closed closed",
-	"deny all; location /a { try_files a /b; }":    "closed closed",
-	"acme_shield on;":                              "reported reported",
-	"auth_request off;":                            "reported reported",
-	"set $proxy_upstream_name other;":              "reported reported",
-	"log_by_lua_block { count() }":                 "reported reported",
+	// These directives restrict access.
+	"deny all;":                                  "whole closed",
+	"location /a { internal; }":                  "whole closed",
+	"limit_except GET { deny all; }":             "whole closed",
+	"more_clear_input_headers X-User;":           "whole closed",
+	`if ($cookie_a = "") { return 302 /login; }`: "whole closed",
+	// The second directive is unsupported, but cannot affect access. It is left out, and the restriction applies.
+	"deny all; proxy_cache pages;":                "reported closed",
+	"deny all; charset utf-8;":                    "reported closed",
+	"deny all; large_client_header_buffers 4 8k;": "reported closed",
+	"deny all; fastcgi_buffers 64 4k;":            "reported closed",
+	// The first line lacks its semicolon, so the second line is read as further arguments.
+	"deny all; charset utf-8\nsatisfy all;":      "closed closed",
+	"charset utf-8\nif ($arg_a) { return 403; }": "closed closed",
+	// Restrictions with a directive that may affect access. try_files is supported only inside a location, and with an error status.
+	"more_clear_input_headers Upgrade;":           "closed closed",
+	"deny all; underscores_in_headers on;":        "closed closed",
+	"deny all; try_files $uri =404;":              "closed closed",
+	"deny all; location /a { try_files a =404; }": "whole closed",
+	"deny all; location /a { try_files a =200; }": "closed closed",
+	"deny all; location /a { try_files a /b; }":   "closed closed",
+	// Unsupported directives, without a restriction. acme_shield stands for a directive of an unknown module.
+	"acme_shield on;":                 "reported reported",
+	"auth_request off;":               "reported reported",
+	"set $proxy_upstream_name other;": "reported reported",
+	"log_by_lua_block { count() }":    "reported reported",
+	// These snippets may restrict access, and have an unsupported directive, a mistake or a missing semicolon.
 	"deny all; acme_shield on;":                    "closed closed",
 	"deny example.test;":                           "closed closed",
 	"Deny all;":                                    "closed closed",
@@ -150,8 +154,8 @@ func TestModSecurity(t *testing.T) {
 	}
 }
 
-// Directives() returns the documented directives. A directive whose Support is "no effect" must be ignored silently. A directive whose
-// Support is "reported" must cause one finding, which names the directive and repeats its documented difference from nginx.
+// Directives() returns the documented directives, each with its level of Support. At the level "no effect", a directive must be ignored
+// silently. At the level "reported", it must cause one finding, which names the directive and repeats its documented difference from nginx.
 func TestUntranslatedDirectives(t *testing.T) {
 	for _, d := range Directives() {
 		name := strings.ReplaceAll(d.Name, "*", "x") // turn a wildcard into a concrete name
@@ -171,7 +175,8 @@ func TestUntranslatedDirectives(t *testing.T) {
 
 // Global holds the administrator's snippets for nginx's http, server and location contexts. They apply to every Ingress.
 func TestGlobal(t *testing.T) {
-	// The first outcome is the administrator's check of the global snippets, and the second is their effect on an Ingress.
+	// Each case has two outcomes: that of Check, which validates the global snippets for the administrator, and that of an Ingress without
+	// snippets of its own.
 	for g, want := range map[Global]string{
 		{HTTP: "map $host $a { default 1; }", Server: "if ($a) { return 403; }"}: "whole whole",
 		{HTTP: "server { listen 8000; deny all; }"}:                              "reported whole",

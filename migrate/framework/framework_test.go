@@ -17,8 +17,15 @@ import (
 // The framework converts another gateway's objects into Gateway API objects. It gives each object a verdict: "alike" if it will behave
 // the same, "different" if it will not, and "closed" if it will reject all requests because it may have unconverted access control.
 
-// fakeProduct returns a converter for a made-up gateway, whose kind Site has hosts, rules and optionally a certificate. Each rule has a
-// path. It may also have an IP allow-list ("clients"), a Secret, and a "suffix" that is appended to its backend's namespace.
+// fakeProduct returns a converter for a made-up gateway. That gateway's custom resource, Site, has a spec like this:
+//
+//	hosts: [a.test]
+//	certificate: one            # optional
+//	rules:
+//	- path: /admin
+//	  clients: [10.0.0.0/8]     # optional: an IP allow-list
+//	  secret: keys              # optional: a Secret that the converter reads
+//	  suffix: -shared           # optional: the backend is in the namespace shop-shared instead of shop
 //
 // The converter reads no other field. The framework tracks which fields were read, and assumes that any unread field restricts access. The
 // exceptions are those that the converter declares as harmless: the field "colour" and the annotations acme.test/buffer-*.
@@ -32,6 +39,7 @@ func fakeProduct() framework.Product {
 				settings.Get("data.mode").Text() // only marks the field as read
 			}
 			for _, site := range c.Objects("Site") {
+				// On lists the listeners that the framework must generate for the route.
 				r := c.AddRoute(&framework.Route{Source: site, Hostnames: site.Get("spec.hosts").Texts(), On: []framework.Listener{framework.HTTP()}})
 				if name := site.Get("spec.certificate").Text(); name != "" {
 					r.On = []framework.Listener{framework.HTTPS(site.Namespace, name)}
@@ -178,11 +186,12 @@ func TestUnreadFieldFailsClosedUnlessHarmless(t *testing.T) {
 }
 
 // Site b protects /admin, and Site a has an unprotected rule. If that rule has the same prefix, it could take b's requests, so it must be
-// closed ("x"). The rule of Site b is always served ("-").
+// closed.
 func TestUnprotectedDuplicateOfAProtectedRuleIsClosed(t *testing.T) {
 	for path, want := range map[string]string{"/admin": "x", "/admin/": "x", "/admin/public": "-"} {
 		o := convert(t, framework.Options{}, site("a", "", "rules: [{path: "+path+"}]"),
 			site("b", "", "rules: [{path: /admin, clients: [10.0.0.0/8]}]"))
+		// got has one character for each Site: "x" if its rule is closed, and "-" if it is served. Site b must always be served.
 		if got := o.closedRules("a") + o.closedRules("b"); got != want+"-" {
 			t.Errorf("%s beside a protected /admin: the closed rules are %s", path, got)
 		}
@@ -208,8 +217,9 @@ func TestASecondVersionOfAConfigMapIsReportedOnceItIsRead(t *testing.T) {
 	}
 }
 
-// Existing Gateway API objects are copied for headgate, under names that are still unused. By default, the originals keep serving, so the
-// copies must not claim their addresses and DNS records. With the option TakeOver, they do. A copy never carries Helm's ownership metadata.
+// The framework copies existing Gateway API objects for headgate, and gives each copy an unused name. By default, the originals keep
+// serving. A copy must then claim neither the address nor the DNS records of its original. With the option TakeOver, it claims both. A copy
+// never has Helm's ownership metadata.
 func TestCopiesCanStandBesideTheirOriginals(t *testing.T) {
 	input := []string{
 		gatewayAPI("Gateway", "main", "annotations: {cert-manager.io/issuer: acme, metallb.io/address-pool: public}",
@@ -221,9 +231,10 @@ func TestCopiesCanStandBesideTheirOriginals(t *testing.T) {
 		gatewayAPI("HTTPRoute", "web-headgate", "", "parentRefs: [{name: mesh, kind: Service}]"),
 	}
 	o := convert(t, framework.Options{}, input...)
-	// The copy of the route gets the annotation that makes external-dns ignore it. A leading "!" means that the text must be absent.
+	// A leading "!" means that the text must be absent.
 	expectContains(t, o.object("Gateway", "main-headgate"), `"gatewayClassName":"headgate"`, "cert-manager.io/issuer",
 		"!192.0.2.50", "!metallb.io")
+	// The copy gets the annotation .../controller with the value "none", which makes external-dns ignore it.
 	expectContains(t, o.object("HTTPRoute", "web-headgate-2"), `"namespace":"shop"`, `"parentRefs":[{"name":"main-headgate"}]`, `"team":"a"`,
 		"external-dns.alpha.kubernetes.io/ttl",
 		`external-dns.alpha.kubernetes.io/controller":"none"`, "!app.kubernetes.io/instance", "!helm.sh")
@@ -286,7 +297,7 @@ func TestALongRouteIsSplitWithItsPolicies(t *testing.T) {
 	if got := o.closedRules("a-2"); got != "-" {
 		t.Errorf("the second route has the rules %s, want one served rule", got)
 	}
-	expectContains(t, o.object("HTTPRoute", "a-2"), `"headgate.io/policies":"clients"`)
+	expectContains(t, o.object("HTTPRoute", "a-2"), `"headgate.io/policies":"clients"`) // the second route must keep the allow-list
 }
 
 func TestTheOutputDependsNeitherOnOrderNorOnEarlierOutput(t *testing.T) {

@@ -59,13 +59,14 @@ func specOf[T any](t *testing.T, o ingresses.Object) (spec T) {
 	return spec
 }
 
-// Each map value holds the annotations of an Ingress, and its key is a JSON fragment that the converted objects must contain.
-// If an Ingress has both an allow-list and a deny-list, the policy allows their difference. If nothing is left, it denies all clients.
+// In each case, the key is a JSON fragment that the converted objects must contain, and the value holds the annotations of an Ingress.
 func TestAnnotationsBecomePolicies(t *testing.T) {
 	for want, annotationPairs := range map[string][]string{
-		`{"clients":{"allow":["192.0.2.0/24"]}}`:      {"whitelist-source-range", "192.0.2.0/24"},
-		`{"clients":{"allow":["192.0.2.0/25"]}}`:      {"allowlist-source-range", "192.0.2.0/24", "denylist-source-range", "192.0.2.128/25"},
-		`{"clients":{"deny":["10.0.0.0/8"]}}`:         {"denylist-source-range", "10.0.0.0/8"},
+		`{"clients":{"allow":["192.0.2.0/24"]}}`: {"whitelist-source-range", "192.0.2.0/24"},
+		// With both lists, the policy allows the allow-list minus the deny-list.
+		`{"clients":{"allow":["192.0.2.0/25"]}}`: {"allowlist-source-range", "192.0.2.0/24", "denylist-source-range", "192.0.2.128/25"},
+		`{"clients":{"deny":["10.0.0.0/8"]}}`:    {"denylist-source-range", "10.0.0.0/8"},
+		// Nothing is left of the allow-list here, so the policy denies all clients.
 		`{"clients":{"deny":["0.0.0.0/0","::/0"]}}`:   {"allowlist-source-range", "192.0.2.0/24", "denylist-source-range", "192.0.2.0/24"},
 		`{"basic":{"realm":"Shop","secret":"users"}}`: {"auth-type", "basic", "auth-secret", "users", "auth-realm", "Shop"},
 		`"headgate.io/policies":"login, edge/sso"`:    {"headgate.io/policies", "login, edge/sso"},
@@ -104,9 +105,9 @@ func TestAPolicyDoesNotHideOtherAccessControl(t *testing.T) {
 	}
 }
 
-// An Ingress that restricts access must never become an unprotected route. Each restricted Ingress is converted alone, and together
-// with unrestricted Ingresses for the same host. Every resulting rule must reference a policy, by annotation or by filter. A TLSRoute
-// counts as unprotected.
+// An Ingress that restricts access must never become an unprotected route. Each restricted Ingress is converted alone, and together with
+// unrestricted Ingresses for the same host. Every resulting rule must reference a policy, by annotation or by filter. There must be no
+// TLSRoute, because a policy can check only HTTP requests.
 func TestRestrictedIngressNeverBecomesUnprotectedRoute(t *testing.T) {
 	for _, annotationPairs := range [][]string{
 		{"whitelist-source-range", "10.0.0.0/8"}, {"denylist-source-range", "10.0.0.0/8"}, {"whitelist-source-range", "wrong"},
@@ -119,8 +120,8 @@ func TestRestrictedIngressNeverBecomesUnprotectedRoute(t *testing.T) {
 		inputs := [][]*snapshot.Ingress{
 			{restricted}, {restricted, newIngress(t, "canary", "a.test", "/", "canary", "true", "canary-by-header", "A")},
 		}
-		// Also combine the Ingress with a public one for the same path, and with one whose regex overlaps. Skip that for the unconvertible
-		// rewrite. It closes only its own rule and restricts no client, so other Ingresses of the host may stay open.
+		// Also add a public Ingress for the same path, and one whose regex overlaps. Their routes must not bypass the restriction. The case
+		// rewrite-target is exempt: it fails closed only because it cannot be converted, and restricts no client.
 		if annotationPairs[0] != "rewrite-target" {
 			inputs = append(inputs, []*snapshot.Ingress{restricted, newIngress(t, "twin", "a.test", "/")},
 				[]*snapshot.Ingress{restricted, newIngress(t, "regex", "a.test", "/[a-z]", "use-regex", "true")})
@@ -168,7 +169,7 @@ func TestNoAnnotationIsDroppedSilently(t *testing.T) {
 
 // A Gateway holds at most 64 listeners. One HTTP listener and 70 HTTPS listeners therefore leave 7 for a ListenerSet.
 func TestManyHostsGoIntoListenerSets(t *testing.T) {
-	// The names count from web-100, so that they sort in the order of their hosts.
+	// The names are web-100 to web-169. With three digits each, they sort in the same order as their hosts.
 	var all []*snapshot.Ingress
 	for i := range 70 {
 		all = append(all, newIngress(t, fmt.Sprint("web-", 100+i), fmt.Sprintf("h%02d.test", i), "/"))

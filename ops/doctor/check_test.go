@@ -53,9 +53,11 @@ func writeFileTree(t *testing.T, files map[string]string) string {
 	return root
 }
 
-// newTestChecker returns a checker, which runs the checks of "headgate check" and collects their findings in its field lines. It reads
-// the host's files below root, believes that it has UID 0, and finds every port free. Its configuration is the default, except for
-// temporary state and runtime folders and a single listener on port 80.
+// newTestChecker returns a checker, which runs the checks of "headgate check". It appends each finding to its field lines, so a test sets
+// lines to nil to start afresh.
+//
+// The checker reads the host's files below root, believes that it has UID 0, and finds every port free. It has the default configuration,
+// except for temporary state and runtime folders and a single listener on port 80.
 func newTestChecker(t *testing.T, root string) *checker {
 	t.Helper()
 	c := config.Default()
@@ -303,8 +305,8 @@ func TestChoiceOfProxyBinaryIsExplained(t *testing.T) {
 		writeFileTree(t,
 			map[string]string{"proc/700/comm": "nginx", "proc/700/cmdline": "nginx: master process " + nginx + " -c /run/headgate/nginx.conf"}))
 	for _, c := range []struct {
-		// In an Installation, Binary is the chosen binary, Others lists the other installed ones, and Reason explains the choice. The default
-		// reason is the search order, which prefers OpenResty. IsCurrent means that the binary was chosen only because it is already in use.
+		// found.Binary is the chosen binary, and found.Others lists the other installed ones. found.Reason explains the choice: IsConfigured if
+		// proxy.binary names it, IsCurrent if it is already in use, and empty if the search order has decided.
 		found nginxproc.Installation
 		want  []string
 	}{
@@ -694,8 +696,8 @@ func TestSubnet(t *testing.T) {
 	}
 }
 
-// The process that manages the virtual IPs needs three Linux capabilities. In the hexadecimal mask CapEff, 0x1000 is CAP_NET_ADMIN,
-// 0x2000 is CAP_NET_RAW and 0x800000 is CAP_SYS_NICE. The process is called "x" here.
+// The process that manages the virtual IPs needs three Linux capabilities. In the hexadecimal mask CapEff, 0x1000 is CAP_NET_ADMIN, 0x2000
+// is CAP_NET_RAW and 0x800000 is CAP_SYS_NICE.
 func TestCapabilities(t *testing.T) {
 	parseCapEff := func(hexMask string) (uint64, bool) {
 		status, err := newTestChecker(t, writeFileTree(t, procSelfStatus("Name:\tx\nCapEff:\t"+hexMask+"\n"))).procFS().Self().Status()
@@ -713,7 +715,7 @@ func TestCapabilities(t *testing.T) {
 		if !ok {
 			t.Fatal(hexMask)
 		}
-		r.reportCapabilities("x", mask)
+		r.reportCapabilities("x", mask) // "x" is the name of the process in the findings
 		expectFindings(t, r, want...)
 	}
 	if _, ok := parseCapEff("many"); ok {

@@ -72,6 +72,7 @@ func testDaemonState() DaemonState {
 	}
 	rule := func(host string) networkingv1.IngressRule { return networkingv1.IngressRule{Host: host} }
 	class := "nginx"
+	// origin is the object's position in a manifest file, such as "web.yaml:1", or "" for an object from the API server.
 	meta := func(namespace, name, origin string) snapshot.Meta {
 		return snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: name}, Origin: origin}
 	}
@@ -131,20 +132,24 @@ func testDaemonState() DaemonState {
 	}
 }
 
-// routerResult returns the router's report for a request that matched host. route and upstream are nil if routing did not get that far. The
-// report has two hostnames, which are equal here. Name is the one that the client requested. Host is the configured host that matched it;
-// it is "" for the catch-all host, and nil if none matched.
+// routerResult returns the router's report for a request that matched a configured host. route and upstream are nil if routing did not get
+// that far.
+//
+// In the report, Name is the hostname that the client requested. Host is the configured host that matched: "" for the catch-all host, and
+// nil if none matched. This function sets both to host.
 func routerResult(host string, route *luapush.RouteView, upstream *luapush.UpstreamView) *luapush.RouterView {
 	return &luapush.RouterView{Revision: 41, Name: host, Host: &host, Path: "/cart", Route: route, Upstream: upstream}
 }
 
-// cartRoute returns the proxy's view of the route /cart. TimeoutsAndTries holds the connect, send and read timeouts in milliseconds, and
-// the number of tries. Source holds the kind, namespace and name of the defining object, followed by the Service and its port. Profile
-// names the set of nginx settings that the route uses.
+// cartRoute returns the proxy's view of the route /cart.
 func cartRoute() *luapush.RouteView {
 	return &luapush.RouteView{
-		Type: "prefix", Path: "/cart", Source: [5]string{"Ingress", "shop", "web", "cart", "80"},
-		Backends: []string{"shop/cart/80"}, TimeoutsAndTries: "1000,60000,60000,2", Profile: "headgate_profile_x", MaxBody: 5 << 20,
+		Type: "prefix", Path: "/cart",
+		Source:           [5]string{"Ingress", "shop", "web", "cart", "80"}, // the Ingress shop/web, and port 80 of the Service cart
+		Backends:         []string{"shop/cart/80"},
+		TimeoutsAndTries: "1000,60000,60000,2", // the connect, send and read timeouts in milliseconds, and 2 tries
+		Profile:          "headgate_profile_x", // the nginx location with the route's proxy settings
+		MaxBody:          5 << 20,
 	}
 }
 
@@ -186,6 +191,7 @@ func goldenCases() []goldenCase {
 	catchAllHost := ""
 	weighted := cartRoute()
 	weighted.Backends = []string{"shop/cart/80", "shop/new/80"}
+	// This route rewrites the path, and has no timeouts, profile or body limit of its own.
 	rewrites := cartRoute()
 	rewrites.Rewrites = true
 	rewrites.TimeoutsAndTries = ""

@@ -19,13 +19,12 @@ import (
 // client's packets unchanged to a Kubernetes node, which responds directly to the client. The nodes are nodeA (2001:db8::50) and nodeB
 // (2001:db8::51). The clock is fake.
 //
-// Each host probes whether a node responds on the port, and whether packets with a client's source address reach the node. A failed probe
-// counts only if a control probe, such as an ordinary connection to a pod, succeeds. The hosts share the faults that they find, and all of
-// them exclude the node for a hold time between minHold (15 s) and maxHold (10 minutes). If no node is left, they fall back to NAT.
+// Each host sends probes through the nodes, to find out whether DSR works. If one host finds a node faulty, all hosts stop using that node.
+// If no node is left, they fall back to NAT.
 
 var (
-	lan        = netip.MustParsePrefix("2001:db8::/64")
-	ownAddress = netip.MustParseAddr("2001:db8::11")
+	lan        = netip.MustParsePrefix("2001:db8::/64") // the network of the hosts and the nodes
+	ownAddress = netip.MustParseAddr("2001:db8::11")    // the source address of each simulated host
 )
 
 // detectionTime is the time within which the probes must find a fault.
@@ -33,9 +32,9 @@ const detectionTime = 20 * time.Second
 
 // conditions describes the faults of the simulated network. With the zero value, everything works.
 type conditions struct {
-	withoutRules     netip.Addr // a node on which kube-proxy does not serve the address
+	nodeWithoutRules netip.Addr // a node on which kube-proxy has no rules for the service's address
 	filteredHost     string     // the switch drops this host's packets unless they have its own source address
-	hasNetworkPolicy bool       // a NetworkPolicy keeps the edge hosts from the pods
+	hasNetworkPolicy bool       // a NetworkPolicy blocks connections from the edge hosts to the pods
 	noRemoteRoute    bool       // the nodes drop packets from other networks
 	synCookies       bool       // pods use SYN cookies, so a probe cannot confirm that a packet has arrived
 }
@@ -64,26 +63,27 @@ func (n *fakeNetwork) Answers(_ context.Context, path pathprobe.Path) (bool, err
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.allProbes++
-	if path.To.Addr() == path.Node { // the node's own health port always responds
+	if path.To.Addr() == path.Node { // The probe is for the node's health check port instead of the service. That port always responds.
 		return true, nil
 	}
 	n.serviceProbes++
-	return !n.hasNetworkPolicy && path.Node != n.withoutRules, nil
+	return !n.hasNetworkPolicy && path.Node != n.nodeWithoutRules, nil
 }
 
-// Delivers reports whether a packet with the given source address is seen to arrive.
+// Delivers reports whether a packet with the given source address is confirmed to arrive. DSR needs that to work for a client's address.
 func (n *fakeNetwork) Delivers(ctx context.Context, path pathprobe.Path, source netip.Addr) (bool, error) {
 	if answered, _ := n.Answers(ctx, path); !answered {
 		return false, pathprobe.ErrNoHandshake
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	filtered := path.Interface == n.filteredHost && source != path.Source
+	filtered := path.Interface == n.filteredHost && source != path.Source // path.Source is the host's own address
 	unroutable := n.noRemoteRoute && !lan.Contains(source)
 	return !filtered && !unroutable && !n.synCookies, nil
 }
 
-// Connects reports whether an ordinary connection to a pod succeeds.
+// Connects reports whether an ordinary connection to a pod succeeds. That is the control probe: if it fails too, a failed DSR probe says
+// nothing about DSR, and does not count.
 func (n *fakeNetwork) Connects(context.Context, netip.Addr, netip.AddrPort) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -115,17 +115,16 @@ func startPair(t *testing.T) (*fakeNetwork, []*host) {
 	return g.network, hosts
 }
 
-// expectNodes checks that all hosts use exactly the wanted nodes. If no nodes are wanted, the hosts must have fallen back to NAT. It also
-// checks the DSR status that each host reports for the port, its verdict. The verdict's Fault must contain reason, or be empty if reason is
-// "".
-func expectNodes(t *testing.T, hosts []*host, reason string, want ...netip.Addr) {
+// expectNodes checks that all hosts use exactly the wanted nodes. If no nodes are wanted, the hosts must have fallen back to NAT. The fault
+// that each host reports for the port must contain wantFault. If wantFault is "", there must be no fault.
+func expectNodes(t *testing.T, hosts []*host, wantFault string, want ...netip.Addr) {
 	t.Helper()
 	for _, h := range hosts {
 		var got []netip.Addr
 		for _, n := range h.installed().direct.Nodes {
 			got = append(got, n.Address.Addr())
 		}
-		v := h.Verdicts()[portKey]
+		v := h.Verdicts()[portKey] // the host's DSR status for the port
 		fallback := len(want) == 0
 		if !slices.Equal(got, want) {
 			t.Fatalf("host %s uses the nodes %v, want %v; verdict %+v", h.Host, got, want, v)
@@ -133,23 +132,24 @@ func expectNodes(t *testing.T, hosts []*host, reason string, want ...netip.Addr)
 		if masquerade := h.installed().masquerade; masquerade != fallback || v.FallsBackToNAT != fallback {
 			t.Fatalf("host %s has masquerade %t and fallback %t, want %t for both", h.Host, masquerade, v.FallsBackToNAT, fallback)
 		}
-		unexpectedFault := reason == "" && v.Fault != ""
-		if unexpectedFault || !strings.Contains(v.Fault, reason) {
-			t.Fatalf("host %s reports the fault %q, want %q", h.Host, v.Fault, reason)
+		unexpectedFault := wantFault == "" && v.Fault != ""
+		if unexpectedFault || !strings.Contains(v.Fault, wantFault) {
+			t.Fatalf("host %s reports the fault %q, want %q", h.Host, v.Fault, wantFault)
 		}
-		if !v.Ready || v.Obstacle != "" { // an obstacle would rule out DSR on this host altogether, which a failed probe must not do
+		// An Obstacle would make the nodes stop accepting the address. A failed probe must not cause one, or no probe could detect a recovery.
+		if !v.Ready || v.Obstacle != "" {
 			t.Fatalf("host %s has the verdict %+v, want it ready and without an obstacle", h.Host, v)
 		}
 	}
 }
 
-// A node that fails its probes is excluded for at least minHold, and is used again once it passes them.
+// A node that fails its probes is excluded for at least minHold (15 s), and is used again once it passes them.
 func TestANodeWithoutRulesIsLeftOutAndReturns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, hosts := startPair(t)
-		network.set(conditions{withoutRules: nodeA})
+		network.set(conditions{nodeWithoutRules: nodeA})
 		advanceTime(detectionTime)
-		// Both hosts find the fault. So that they give the same reason, both name the host that sorts first.
+		// Both hosts find the fault. To report the same text, both name the host whose name sorts first, which is "a".
 		expectNodes(t, hosts, "the node 2001:db8::50 does not answer edge host a on 2001:db8::1", nodeB)
 		network.set(conditions{})
 		advanceTime(minHold + 2*checkInterval) // A node is probed once in each checkInterval.
@@ -157,6 +157,8 @@ func TestANodeWithoutRulesIsLeftOutAndReturns(t *testing.T) {
 	})
 }
 
+// The switch drops the packets that host b sends with a client's source address. The probes must detect that even if a NetworkPolicy blocks
+// the pods, because they can use the nodes' health check port.
 func TestASourceFilterAtOneHostMakesAllFallBack(t *testing.T) {
 	for name, hasNetworkPolicy := range map[string]bool{"open pods": false, "only the health port answers": true} {
 		t.Run(name, func(t *testing.T) {
@@ -239,7 +241,7 @@ func TestProbesAreBounded(t *testing.T) {
 		for i := range 500 {
 			nodes = append(nodes, netip.MustParseAddr(fmt.Sprintf("2001:db8::1:%x", i)))
 		}
-		g := &group{t: t, hosts: map[string]*host{}, network: &fakeNetwork{conditions: conditions{withoutRules: nodes[499]}}}
+		g := &group{t: t, hosts: map[string]*host{}, network: &fakeNetwork{conditions: conditions{nodeWithoutRules: nodes[499]}}}
 		a := g.start("a", probedDSR(nodes...))
 		const seconds = 150
 		advanceTime(seconds * time.Second)
@@ -278,6 +280,7 @@ func TestAFlappingNodeStaysOutLongerEachTime(t *testing.T) {
 			}
 		}
 	}
+	// The time for which the node stays excluded starts at minHold (15 s), and doubles each time, up to maxHold (10 minutes).
 	for _, want := range []time.Duration{minHold, 2 * minHold, 4 * minHold} {
 		repeatUntil(failed, true)
 		if got := repeatUntil(passed, false); got != want {
@@ -304,7 +307,7 @@ func TestAPortIsInUseUntilAllHostsHaveDrained(t *testing.T) {
 				for _, h := range []*host{b, a} {
 					h.apply(func() {
 						h.requested = nil
-						h.edit = func(s *forward.Service) { s.Masquerade = true }
+						h.edit = func(s *forward.Service) { s.Masquerade = true } // as in production, while a port changes from DSR to NAT
 					})
 				}
 				for range 60 {

@@ -36,7 +36,7 @@ type host struct {
 	*Manager
 	mu        sync.Mutex
 	requested *forward.Direct        // the DSR settings of the service; nil turns DSR off
-	place     NetworkAttachment      // how the port is attached to the host's networks
+	place     NetworkAttachment      // the networks to which the host is directly connected
 	edit      func(*forward.Service) // nil, or changes the service before each Adapt
 	flows     []Flow                 // the kernel's flow table
 	kernel    kernel
@@ -86,9 +86,9 @@ func (g *group) start(name string, requested *forward.Direct) *host {
 	h := &host{requested: requested}
 	delay := g.responseDelay
 	if g.network != nil {
-		// Attach the host to the fake network. The prefix lan and the address ownAddress come from the tests of the probes.
+		// Attach the host to the fake network. Its interface is named after the host, so that fakeNetwork can tell who sends a probe.
 		h.place.Networks = []reach.Network{{Prefix: lan, Interface: name, Source: ownAddress}}
-		h.edit = addControls // adds the pods that the probes use to the service's backends
+		h.edit = addControls // A probe connects to a pod for comparison, and that pod must be one of the service's backends.
 	}
 	h.Manager = New(Config{
 		Host: name, PathProber: g.network,
@@ -114,7 +114,8 @@ func (g *group) start(name string, requested *forward.Direct) *host {
 			defer h.mu.Unlock()
 			return h.flows, nil
 		},
-		Changed: func(context.Context) { h.apply(func() {}) }, MetadataChanged: func() {}, Yield: func() {}, Log: slog.New(slog.DiscardHandler),
+		Changed:         func(context.Context) { h.apply(func() {}) }, // reinstalls the rules
+		MetadataChanged: func() {}, Yield: func() {}, Log: slog.New(slog.DiscardHandler),
 	})
 	h.apply(func() {})
 	g.mu.Lock()
@@ -140,7 +141,7 @@ func dsrTo(node netip.Addr) *forward.Direct {
 func TestPinsAreSharedAndLastAsLongAsTheirFlows(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const flowCount = 5000
-		const highestFlowHash = ClientBit - 1 // A hash with ClientBit set would stand for a session affinity entry instead of a flow.
+		const highestFlowHash = ClientBit - 1 // A flow's hash has 31 bits. The top bit, ClientBit, marks entries for session affinity.
 		g := &group{t: t, hosts: map[string]*host{}}
 		a, b := g.start("a", dsrTo(nodeA)), g.start("b", dsrTo(nodeB))
 		advanceTime(2 * time.Second)
@@ -194,7 +195,7 @@ func TestPinsSyncedWaitsUntilPinsAreInstalled(t *testing.T) {
 		b := g.start("b", dsrTo(nodeB))
 		for waited := time.Duration(0); !b.PinsSynced(); waited += time.Millisecond {
 			advanceTime(time.Millisecond)
-			if waited > offerGracePeriod {
+			if waited > offerGracePeriod { // 10 s, which only serves as a timeout here
 				t.Fatal("the new host never reports its pins as synced")
 			}
 		}
@@ -204,12 +205,13 @@ func TestPinsSyncedWaitsUntilPinsAreInstalled(t *testing.T) {
 	})
 }
 
-// A host "offers" the ports that it can serve with DSR. DSR stays off while one host does not offer the port, for example because it runs
-// an older release. That is reported only after offerGracePeriod, in the port's verdict. A verdict says whether all hosts are ready for
-// DSR, or else names the obstacle.
+// DSR stays off until every host announces that it can serve the port with DSR, or "offers" the port. A host with an older release never
+// does. The other hosts wait for offerGracePeriod (10 s), and then report that host as the obstacle. They do that in the port's Verdict,
+// which says whether all hosts are ready for DSR.
 func TestAHostThatOffersNothingHoldsTheGroupBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := &group{t: t, hosts: map[string]*host{}}
+		// Host "old" knows nothing of DSR. Host "a" has DSR settings without On, so it only tests whether DSR is possible.
 		old, a := g.start("old", nil), g.start("a", &forward.Direct{})
 		advanceTime(2 * time.Second)
 		a.apply(func() { a.requested = dsrTo(nodeB) })

@@ -23,7 +23,8 @@ local function random_bytes(n)
     return table.concat(pieces)
 end
 
--- Random records combine these valid and invalid keys and values. fixture.hash(n) is a well-formed hash of 32 hex digits.
+-- Random records combine these valid and invalid keys and values. A pointer's key needs a known prefix such as "host/", and a body's key
+-- must be a hash. fixture.hash(n) is a well-formed hash of 32 hex digits.
 local KEYS = { "host/a", "sni/a", "cert/x/y", "schema", "", "evil/x", fixture.hash(1),
     fixture.hash(2), "host/;}{\"\\$", ("k"):rep(300) }
 local VALUES = { "", "1", "7", fixture.hash(1), fixture.hash(2), "{}", "not json",
@@ -48,7 +49,7 @@ local function corrupt(input)
         return input:sub(1, offset)
     elseif kind == 2 then -- insert bytes
         return input:sub(1, offset) .. random_bytes(random(4)) .. input:sub(offset + 1)
-    elseif kind == 3 then -- remove bytes
+    elseif kind == 3 then -- remove up to 7 bytes; an amount of 0 repeats a byte instead
         return input:sub(1, offset) .. input:sub(offset + random(0, 8))
     elseif kind == 4 then -- replace one byte
         return input:sub(1, offset) .. random_bytes(1) .. input:sub(offset + 2)
@@ -93,7 +94,7 @@ describe("hostile input", function()
             if op then
                 assert.equal(input:sub(1, next_at - 1), fixture.record(op, key, tostring(value)))
             else
-                assert.equal("string", type(key)) -- on failure, the second result is the message
+                assert.equal("string", type(key)) -- parse() has returned nil and an error message, so `key` holds that message
             end
         end
     end)
@@ -125,6 +126,7 @@ describe("hostile input", function()
             local input = corrupt(random_records(random(8)))
             local ok, error_kind = applier:apply_records(input)
             if not ok then
+                -- The error codes stand for an invalid record, a full dict, and an unsupported format version.
                 assert.is_true(error_kind == "record" or error_kind == "memory" or error_kind == "schema")
                 applier:undo()
             end
@@ -143,12 +145,13 @@ describe("hostile input", function()
     end)
 
     it("loads a truncated state log up to its last complete update", function()
-        -- An update begins with a record that holds the version of its format.
+        -- Each update begins with a body record ("B") whose key is "schema", and whose value is the version of the format.
         local schema = fixture.record("B", "schema", "1")
         for _ = 1, ROUNDS / 10 do
             local text = "HGSTATE1" -- the header of a state log
             local revision_by_end_offset = {}
             for revision = 1, random(4) do
+                -- Each update stores a body ("B"), points a host to it ("P"), and commits the revision ("R").
                 local hash = fixture.hash(revision)
                 local payload = schema
                     .. fixture.record("B", hash, "{}")
@@ -170,7 +173,7 @@ describe("hostile input", function()
                 open = function() return fake_file(text:sub(1, cut)) end,
             })
             assert.equal(want, got.revision)
-            assert.equal(want > 0 and "log" or "empty", got.from) -- where the loaded state comes from
+            assert.equal(want > 0 and "log" or "empty", got.from) -- without one complete update, nginx starts with an empty state
         end
     end)
 
@@ -199,7 +202,8 @@ describe("hostile input", function()
 
     it("is always rewritten to a path that starts with a slash", function()
         for _ = 1, ROUNDS do
-            -- A part of a rewrite target is literal text, or the number of a capture group. A group that has not matched is false.
+            -- A rewrite target such as "/a/$1" consists of the parts { "/a/", 1 }. So a random part is either a text or the number of a
+            -- capture group. A random capture is either a text, or false for a group that has not matched.
             local parts, captures = {}, {}
             for i = 1, random(5) do
                 parts[i] = random(2) == 1 and random_bytes(random(8)) or random(9)

@@ -5,16 +5,14 @@ local metrics = require "headgate.telemetry.metrics"
 local read_compact = require "spec.support.compact_metrics"
 local work = require "spec.support.work"
 
--- The origin of a route: { kind, namespace, name, service, port }. metrics.label(hostname, SOURCE) joins both into one string, the route's
--- "label", which identifies the route. In the output, it becomes the five Prometheus labels in LABELS.
+-- The origin of a route: { kind, namespace, name, service, port }. metrics.label(hostname, SOURCE) joins the hostname and the origin into
+-- one string that identifies the route. The code calls that string the route's label. A scrape splits it into the five Prometheus labels in
+-- LABELS.
 local SOURCE = { "Ingress", "shop", "web", "cart", "80" }
 
 local function noop() end
 
--- Each worker counts requests locally. tick(false) flushes its counts to a shared dict, and tick(true) also marks the worker as exiting.
---
--- sweep() deletes the series of routes and upstreams that have been gone for GONE_SECONDS, counted from the first sweep that noticed it. A
--- test deletes a route by adding its label to deleted_labels.
+-- Each worker counts requests locally. Once a second, a timer calls tick(is_worker_exiting), which flushes the counts to a shared dict.
 describe("metrics", function()
     -- `vars` holds the nginx variables of the current request. vars.age is the request's duration in seconds.
     local dict, vars, now, deleted_labels, yields, handover
@@ -23,7 +21,8 @@ describe("metrics", function()
     local function new_worker()
         return metrics.new({
             dict = dict, get = function(name) return vars[name] end,
-            -- `fields` normally reads nginx's request struct. These fakes return nothing, so the values come from `vars` instead.
+            -- In production, `fields` reads these two values from nginx's request struct. If it returns nothing, they are read with
+            -- `numbers`.
             fields = { bytes_sent = function() end, response_time = function() end },
             numbers = {
                 get_integer = function(name) return tonumber(vars[name]) end,
@@ -260,11 +259,12 @@ describe("metrics", function()
     end)
 
     it("removes the series of a deleted route after GONE_SECONDS", function()
+        -- sweep() deletes the series of a route that has been gone for GONE_SECONDS, counted from the first sweep that found it gone.
         local label = metrics.label("a.test", SOURCE)
         count_request(worker, label)
         worker:tick(false)
         local name = "headgate_proxy_requests_total{" .. LABELS .. ',method="GET",status="200"}'
-        deleted_labels[label] = true
+        deleted_labels[label] = true -- deletes the route
         worker:sweep()
         now = now + metrics.GONE_SECONDS - 1
         worker:sweep()
@@ -305,8 +305,8 @@ describe("metrics", function()
     end)
 
     it("reports the counters of upstreams until they are deleted", function()
-        -- `refused` counts denied retries. `broken` counts the requests that a concurrency limit rejected, and `overflowed` those that its
-        -- queue rejected.
+        -- `refused` counts the retries that the retry budget has denied. `broken` counts the requests that the circuit breaker (the
+        -- concurrency limit) has rejected, and `overflowed` those that its queue has rejected.
         local counts = { retries = 2, refused = 1, ejections = 1, returns = 0, broken = 3,
             overflowed = 4 }
         -- The fake hands its counts over only once, so the second tick must add nothing.
@@ -343,7 +343,8 @@ describe("metrics", function()
         local worker2 = new_worker()
         worker2.pid = 8
         local request_key
-        -- handover.place() returns a key that identifies the current request. The collector remembers its open WebSockets by that key.
+        -- A worker remembers each open WebSocket by a key of its request, which it gets from handover.place(). The test sets that key by
+        -- hand.
         handover.place = function() return request_key end
         -- Open one WebSocket in the first worker (request 1), and two in the second (requests 2 and 3). Each is followed by an ordinary
         -- request, which track_upgrade() must not count.
@@ -361,7 +362,8 @@ describe("metrics", function()
         assert.equal(2, scrape().headgate_proxy_workers)
         request_key = 2 -- the second worker's first WebSocket ends
         count_request(worker2, "", { status = 101, upgrade = "websocket" })
-        -- This upgrade was rejected before it had an upstream. It was never counted as open, so its end must not lower the count.
+        -- This request asked for a WebSocket, but got a 404 before it had an upstream. It was never counted as open, so its end must not
+        -- lower the count.
         count_request(worker2, "", { status = 404, upgrade = "websocket", id = false })
         worker2:tick(false)
         assert.equal(2, scrape().headgate_proxy_websockets)
@@ -414,7 +416,7 @@ describe("metrics", function()
             exposition.write({
                 dict = dict, dicts = {}, get = noop, each_used = noop, revision = 1,
                 alive = function() return true end, counted = {},
-            }, yield, yield)
+            }, yield, yield) -- sending a piece of text may yield too
         end
         for what, f in pairs({ flushing = flush, rendering = write_metrics }) do
             local few, many = max_instructions_between_yields(150, f), max_instructions_between_yields(900, f)
@@ -423,7 +425,8 @@ describe("metrics", function()
     end)
 
     it("keeps only as many local entries as there are active routes per second", function()
-        -- An entry holds a worker's local counts for one route. Each second, 10 new routes get requests, and must reuse the 10 entries.
+        -- An entry holds a worker's local counts for one route. In each second, 10 other routes get requests. They must reuse the entries
+        -- of the previous second, so that there are never more than 10.
         local function entries()
             local n = #worker.entry_pool -- the pool of unused entries
             for _ in pairs(worker.entries) do

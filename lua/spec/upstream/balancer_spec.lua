@@ -1,13 +1,11 @@
 -- Tests how the balancer picks peers (endpoints) and decides on retries, against a fake nginx.
 --
--- nginx calls the balancer before each try of a request. The balancer picks a peer, and must also say in advance whether another try
--- may follow. The tests call that granting or promising a try. Each run_phase() simulates one such call, and its argument describes the
--- earlier tries of the request. So two calls need not belong to the same request. But they share the upstream's state, such as its place in
--- the round robin and its retry budget.
+-- nginx calls the balancer before each try of a request. The balancer picks a peer. It must also say in advance whether another try may
+-- follow if this one fails, which the tests call granting or promising a try. If a granted try turns out not to be allowed, the balancer
+-- gives up, and the client gets an error.
 --
--- Most retries are charged to that budget. In an upstream's settings, budget = { percent, min } allows retries for that percentage of the
--- requests, and `min` retries per second in any case. A peer is "blocked" while it is ejected after failures, or while it is at its
--- concurrency limit. A try is "dropped" if it has used a keepalive connection that the peer had already closed.
+-- Each run_phase() simulates one call from nginx, and its argument describes the earlier tries of the request. So two calls need not belong
+-- to the same request. They do share the upstream's state, such as its place in the round robin.
 local balancer = require "headgate.upstream.balancer"
 local fixture = require "spec.support.fixture"
 local peers_fixture = require "spec.support.peers_fixture"
@@ -15,8 +13,7 @@ local peers_fixture = require "spec.support.peers_fixture"
 local BUSY = -3 -- NGX_BUSY, the exit code with which the balancer gives up
 
 describe("balancer", function()
-    -- proxy is the fake nginx, and proxy.clock.at is its time in seconds. peers.load(peer) returns the number of requests in flight
-    -- to a peer. build(settings, id, previous version) creates an upstream.
+    -- proxy is the fake nginx, and proxy.clock.at is its time in seconds. build(settings, id, previous version) creates an upstream.
     local proxy, peers, build
 
     before_each(function()
@@ -42,14 +39,16 @@ describe("balancer", function()
     --   addr      $upstream_addr, which has one value per try. For example, "a:1, b:1 : " lists two failed tries. The final " : "
     --             stands for the try that is about to begin.
     --   sent, received, header_time, connect_time, times, statuses
-    --             the other $upstream_… variables, in the same format; see calls.var below
+    --             the other $upstream_… variables, in the same format; see calls.var below. "-" means that a try has no such value.
     --   policy    the route's timeouts in milliseconds and its number of tries, as "connect,send,read,tries,total"; a total of 0
     --             means no limit
-    --   mark      $headgate_peer. It starts with "+" if the request was admitted under a concurrency limit, and continues with the
-    --             address of the current peer. When the balancer gives up, it appends "-", or "t-" after a timeout.
+    --   mark      $headgate_peer, in which the balancer records the current peer, such as "a:1". A leading "+" means that the
+    --             request was admitted under a concurrency limit. A final "-" means that the balancer gave up, and "t-" that it
+    --             did so after a timeout.
     --   ctx       ngx.ctx; pass the same table for all tries of one request
     --   kept      whether the last try reused a keepalive connection; nil simulates an nginx build that does not reveal this
-    --   no_spare  Some nginx builds grant an extra ("spare") try by themselves after a dropped try. true simulates a build that does not.
+    --   no_spare  A try is "dropped" if it has used a keepalive connection that the peer had already closed. Some nginx builds
+    --             then add a "spare" try by themselves. true simulates a build that does not.
     --   refused   true makes nginx reject the picked peer in set_current_peer()
     -- Return what the balancer has done: peer, more (the further tries granted), timeouts, exit, logged, and the variables in var.
     local function run_phase(upstream, request)
@@ -104,7 +103,8 @@ describe("balancer", function()
     end
 
     it("keeps the status of a response whose retry it refuses", function()
-        -- The budget is empty, so the balancer must give up instead of retrying.
+        -- The retry budget allows retries for `percent` of an upstream's requests, and `min` retries per second in any case. Here it allows
+        -- none, so the balancer must give up.
         local upstream = build({ peers = { "a:1", "b:1" }, budget = { percent = 0, min = 0 } }, "u")
         for _, status in ipairs({ 403, 404, 429, 500, 502, 503, 504 }) do
             local calls = run_phase(upstream, {
@@ -150,10 +150,10 @@ describe("balancer", function()
 
     it("uses blocked peers when all others were tried, but no full ones", function()
         local upstream = build({ peers = { "a:1", "b:1" } }, "x")
-        upstream.ready.peers[2].blocked = true -- b:1, as if it were ejected
+        upstream.ready.peers[2].blocked = true -- b:1. A peer is blocked while it is ejected after failures, or at its concurrency limit.
         assert.same({ "a:1", "a:1" }, { pick(upstream), pick(upstream) })
         assert.equal("b:1", pick(upstream, { ["a:1"] = true }))
-        -- With a concurrency limit per peer, a blocked peer may be full, so it is not even used as the last resort.
+        -- With a concurrency limit per peer, a blocked peer may be at that limit. So it is not used even as the last resort.
         upstream = build({ peers = { "a:1", "b:1" }, limits = { peer = 1 } }, "y")
         upstream.ready.peers[2].blocked = true
         assert.is_nil(pick(upstream, { ["a:1"] = true }))
@@ -176,11 +176,11 @@ describe("balancer", function()
             outcome(run_phase(three_peers, { failed = "failed", addr = "a:1, b:1 : " })))
         local with_two_tries = { failed = "failed", addr = "a:1 : ", policy = "1,1,1,2,0" }
         proxy.clock.at = proxy.clock.at + 1 -- refills the retry budget, so that only the policy limits the tries
-        assert.equal(0, run_phase(three_peers, with_two_tries).more or 0)
+        assert.equal(0, run_phase(three_peers, with_two_tries).more or 0) -- This is the second of two tries, so no third is granted.
     end)
 
     it("tries a peer again when nginx asks once more though all were tried", function()
-        -- The balancer grants no second try for a single peer, but nginx may make its spare try.
+        -- The balancer grants no second try for a single peer. But nginx may add a try by itself, after a closed keepalive connection.
         local one_peer = build({ peers = { "a:1" } }, "u")
         assert.same({ "a:1", 0 }, outcome(run_phase(one_peer, { failed = "failed", addr = "a:1 : " })))
     end)
@@ -228,7 +228,8 @@ describe("balancer", function()
     end)
 
     it("uses the short connect timeout only if another try can follow", function()
-        -- reconnectMs is a short connect timeout. When it expires, the balancer tries again with a new connection, up to eight times.
+        -- reconnectMs is a short connect timeout for peers such as NodePorts, which may pass a connection to a dead pod. When it expires,
+        -- the balancer tries again with a new connection, up to eight times.
         local one_peer = build({ peers = { "a:1" }, reconnectMs = 500 }, "u")
         local call = run_phase(one_peer, {})
         assert.same({ 1, { 0.5 } }, { call.more, call.timeouts })
@@ -253,11 +254,11 @@ describe("balancer", function()
             call = after_connect_timeouts(n)
             assert.same({ "a:1", 1, { 0.5 } }, { call.peer, call.more, call.timeouts })
         end
-        -- After eight short timeouts, the ninth try gets the full timeout of 5 s. The balancer grants a tenth try, but then gives up
-        -- instead of making it. It makes that try only if a:1 has been removed in the meantime.
+        -- After eight short timeouts, the ninth try gets the full timeout of 5 s. A tenth try is granted, but only in case a:1 is removed
+        -- from the upstream in the meantime.
         call = after_connect_timeouts(8)
         assert.same({ "a:1", 1, { 5 } }, { call.peer, call.more, call.timeouts })
-        assert.equal(BUSY, after_connect_timeouts(9).exit)
+        assert.equal(BUSY, after_connect_timeouts(9).exit) -- a:1 is still there, so the balancer gives up
         one_peer = build({ peers = { "b:1" }, reconnectMs = 500 }, "u") -- a:1 is removed
         assert.equal("b:1", after_connect_timeouts(9).peer)
     end)
@@ -276,7 +277,8 @@ describe("balancer", function()
     end)
 
     it("does not charge the budget for a retry after a peer was removed", function()
-        -- This exemption applies only to an upstream with a short connect timeout, so the test sets reconnectMs.
+        -- When a pod becomes unreachable, all its requests fail at once, and their retries would exhaust the budget. So a retry is free if
+        -- the failed peer has been removed. That applies only to an upstream with a short connect timeout (reconnectMs).
         local two_peers = build({ peers = { "a:1", "b:1" }, reconnectMs = 500 }, "u")
         -- Let 50 requests fail at an address, and count how many are retried. The budget pays for only a few.
         local function retried(address)
@@ -298,8 +300,8 @@ describe("balancer", function()
         end
         -- Those 50 failures have used up the budget, so a new request is promised no retry.
         assert.is_nil(run_phase(three_peers, {}).more)
-        -- Now take an older request, which was promised a retry while there was budget. Its connection is refused, so it has sent nothing.
-        -- The retry after that is free, and leaves the promise unused. So the balancer grants one more try.
+        -- An older request was promised a retry while there was still budget. Its connection is refused, so it has sent nothing. Such a
+        -- retry is free, and does not use up the promise. So the balancer can grant one more try.
         assert.equal(1, run_phase(three_peers, { failed = "failed", addr = "a:1 : ", sent = "0" }).more)
     end)
 
@@ -328,7 +330,7 @@ describe("balancer", function()
         local a, b = two_peers.ready.peers[1], two_peers.ready.peers[2]
         local call = run_phase(two_peers, {})
         assert.equal("a:1", call.var.headgate_peer)
-        assert.same({ 1, 0 }, { peers.load(a), peers.load(b) })
+        assert.same({ 1, 0 }, { peers.load(a), peers.load(b) }) -- the requests in flight to each peer
         call = run_phase(two_peers, { failed = "failed", addr = "a:1 : ", mark = "a:1" })
         assert.equal("b:1", call.var.headgate_peer)
         assert.same({ 0, 1 }, { peers.load(a), peers.load(b) })
@@ -344,7 +346,8 @@ describe("balancer", function()
 
     it("grants the extra try for a dropped connection if nginx does not", function()
         local one_peer = build({ peers = { "a:1" } }, "one")
-        assert.same({ "a:1", 0 }, outcome(run_phase(one_peer, {})))
+        -- A dropped try, on a keepalive connection that the peer had closed, must be repeated even if there is only one peer.
+        assert.same({ "a:1", 0 }, outcome(run_phase(one_peer, {}))) -- nginx would add that try by itself
         assert.same({ "a:1", 1 }, outcome(run_phase(one_peer, { no_spare = true })))
         -- Run the phase after a failed try at a:1, with an nginx that grants no spare try.
         local function retry(request)
@@ -353,7 +356,8 @@ describe("balancer", function()
             request.no_spare = true
             return outcome(run_phase(one_peer, request))
         end
-        -- The try had a connection, and got no response. `kept` is nil, so the balancer guesses that the try was dropped, and repeats it.
+        -- The try had a connection, and got no response. nginx does not reveal whether the connection was reused, because `kept` is nil. So
+        -- the balancer guesses that the try was dropped, and repeats it.
         local ctx = {}
         assert.same({ "a:1", 1 }, retry({ ctx = ctx, sent = "120 : " }))
         -- The repeated try fails in the same way. The balancer makes that guess only once per request, so it gives up.
@@ -364,8 +368,8 @@ describe("balancer", function()
         }))
         -- A try that could not connect was not dropped, so it is not repeated.
         assert.same({ nil, 0, BUSY }, retry({ sent = "0 : ", connect_time = "- : " }))
-        -- The peer has responded with 503, a status that asks for a retry. nginx has already discarded that response, so the balancer makes
-        -- the retry, although it had granted the try only in case of a drop.
+        -- The peer has responded with 503, a status that asks for a retry. The second try was granted only in case of a dropped connection.
+        -- But nginx has already discarded the response, so the balancer must make that try for the client to get any response.
         assert.same({ "a:1", 0 }, retry({
             failed = "next", status = 503, sent = "120 : ", header_time = "0.001 : ",
         }))
@@ -377,7 +381,8 @@ describe("balancer", function()
             no_spare = true, failed = "failed", addr = "a:1 : ", policy = "1,1,1,1,1000",
             sent = "120 : ", connect_time = "0.000 : ", header_time = "- : ",
         })
-        -- The try looks dropped, so it does not use up the policy's only try. But a policy with one try forbids a change of the peer.
+        -- The policy allows one try. That try looks dropped, so it does not count, and is repeated. The repetition must go to the same
+        -- peer, because a policy with one try forbids other peers.
         assert.same({ "a:1", 1 }, outcome(again))
         -- A try that timed out was not dropped. So it uses up the only try, and ends the request.
         again = run_phase(two_peers, {

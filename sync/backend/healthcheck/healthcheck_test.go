@@ -22,8 +22,8 @@ import (
 	"headgate/test/kit/script"
 )
 
-// fakePeers replaces the network in these tests. set defines the result of checking an endpoint (healthy by default), SetDelay slows all
-// checks, and times returns when an endpoint was checked. script.After advances the fake clock.
+// fakePeers replaces the network in these tests. set defines the result of checking an endpoint, which is healthy by default. SetDelay
+// slows all checks, and times returns when an endpoint was checked.
 type fakePeers struct {
 	*script.Script[netip.AddrPort, error]
 }
@@ -40,17 +40,17 @@ func (p fakePeers) check(ctx context.Context, address netip.AddrPort, _ *policy)
 	return p.Call(ctx, address)
 }
 
-// withRunningChecker calls test while a Checker runs against fakePeers, on the fake clock of synctest.
+// withRunningChecker calls test while a Checker runs against fakePeers. The clock is fake, and test advances it with script.After.
 //
-// A Checker runs active health checks on endpoints, which the code also calls peers. A probe is the recurring check of one endpoint.
-// The Checker starts the checks that are due every tickInterval (25 ms).
+// A Checker runs active health checks on endpoints, which the code also calls peers. Every tickInterval (25 ms), it starts the checks that
+// are due.
 func withRunningChecker(t *testing.T, config Config, test func(c *Checker, fake fakePeers)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		fake := newFakePeers()
 		c := New(config)
 		c.runCheck = fake.check
-		script.While(t, c.Run, func() { test(c, fake) })
+		script.While(t, c.Run, func() { test(c, fake) }) // runs c.Run in the background until test returns
 	})
 }
 
@@ -68,7 +68,7 @@ func tcpSettings() model.HealthCheck {
 	return model.HealthCheck{Protocol: model.ProtocolTCP, Interval: 10 * time.Second, Rise: 2, Fall: 3}
 }
 
-// downPeers formats the verdicts as a comma-separated list of "UPSTREAM ADDRESS". Only endpoints that are down have a verdict.
+// downPeers lists the endpoints that are down, as in "n/s/80 10.0.0.1:80, n/t/80 10.0.0.4:80". Verdicts has an entry only for those.
 func downPeers(c *Checker) string {
 	var list []string
 	for _, v := range c.Verdicts() {
@@ -182,7 +182,7 @@ func TestOnlyConsecutiveResultsChangeTheState(t *testing.T) {
 		{"", unknown}, {".", up}, {"x", unknown}, {"xx", unknown}, {"xxx", down},
 		{"xx.xx", up}, {"xx.xxx", down}, {"xxx.", down}, {"xxx..", up}, {"xxx.x.", down}, {"xxx.x..", up}, {"xxx..xx", up},
 	} {
-		p := &probe{policy: &policy{HealthCheck: tcpSettings()}}
+		p := &probe{policy: &policy{HealthCheck: tcpSettings()}} // A probe is the recurring check of one endpoint.
 		var changes int
 		for _, a := range c.results {
 			var failure error
@@ -240,7 +240,7 @@ func TestRemainingPeersKeepTheirStateAndSchedule(t *testing.T) {
 	})
 }
 
-// "n/s/80#1" is a second upstream for the same Service port.
+// Two upstreams have the same endpoint and the same settings. They must share one probe, which is the recurring check of that endpoint.
 func TestIdenticalChecksShareAProbe(t *testing.T) {
 	withRunningChecker(t, Config{}, func(c *Checker, fake fakePeers) {
 		fake.set("10.0.0.1:80", errUnhealthy)
@@ -313,7 +313,8 @@ func TestEvenSpread(t *testing.T) {
 			}
 		}
 		for second := range minutes*60 - 1 { // leave out the last second
-			if got := bySecond[second]; got < 50 || got > 170 { // 100 per second, ± 5 standard deviations and the checks of one tick
+			// 1,000 checks in 10 s are 100 per second. The bounds allow for 5 standard deviations, and for the checks of one more tick.
+			if got := bySecond[second]; got < 50 || got > 170 {
 				t.Errorf("second %d: %d checks", second, got)
 			}
 		}
@@ -419,8 +420,9 @@ func TestLoggingOfMassFailuresIsRateLimited(t *testing.T) {
 	}
 }
 
-// A stall is a time in which the daemon got no CPU. observe is called once per tick, and returns how much time was missed. A stall may
-// explain a check's timeout if it took at least a quarter of that timeout.
+// A stall is a time in which the daemon got no CPU. A check may then time out although its endpoint is healthy. The Checker calls observe
+// at each tick, which returns how much time was missed since the previous tick. A stall counts as a possible cause of a timeout if it
+// lasted at least a quarter of that timeout.
 func TestStalls(t *testing.T) {
 	at := func(d time.Duration) time.Time { return time.Unix(100, 0).Add(d) }
 	var s stallDetector

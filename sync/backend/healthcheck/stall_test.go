@@ -23,22 +23,22 @@ import (
 )
 
 // The test and the benchmark in this file start the test binary again as a child process. The environment variable named by roleVariable
-// makes TestMain run a health checker or an HTTP server there, instead of the tests. A peer is one endpoint of an upstream.
-// The upstream ID "n/s/80" consists of a namespace, a Service and a port.
+// makes TestMain run a health checker or an HTTP server there, instead of the tests.
 
-// sensitiveCheck returns a health check that runs every 300 ms. One failure marks the endpoint as down (Fall), and one success as up
-// (Rise).
+// sensitiveCheck returns a health check that runs every 300 ms, for the upstream n/s/80 (namespace, Service and port) with one endpoint.
+// One failure marks the endpoint as down (Fall), and one success as up (Rise).
 func sensitiveCheck(address string) sorted.List[*compose.Check] {
 	return sorted.Of(upstreamCheck("n/s/80", model.HealthCheck{
 		Protocol: model.ProtocolHTTP, Interval: 300 * time.Millisecond, Timeout: 300 * time.Millisecond, Fall: 1, Rise: 1,
 	}, address))
 }
 
-// checkForever runs in the child process of the next test. It prints the endpoints that are down whenever that list changes.
+// checkForever runs in the child process of the next test. Whenever the list of endpoints that are down changes, it prints a line such as
+// "down: n/s/80 127.0.0.1:4321".
 func checkForever(address string) {
 	c := New(Config{})
 	go func() { panic(c.Run(context.Background())) }()
-	c.SetChecks(sensitiveCheck(address)) // sets the checks to run
+	c.SetChecks(sensitiveCheck(address))
 	for range c.Changed() {
 		fmt.Println("down:", downPeers(c))
 	}
@@ -81,11 +81,11 @@ func TestFrozenCheckerDoesNotMarkPeerDown(t *testing.T) {
 	}()
 
 	for range 3 {
-		// Wait until a new request arrives, and freeze the checker before it gets the response.
+		// Respond to any waiting request until a new one arrives. Then freeze the checker, before it gets the response to that new request.
 		before := requests.Load()
 		for requests.Load() == before {
 			select {
-			case releaseRequest <- struct{}{}: // respond to earlier requests in time
+			case releaseRequest <- struct{}{}:
 			case line := <-lines:
 				t.Fatalf("before any stop: %s", line)
 			case <-time.After(time.Millisecond):

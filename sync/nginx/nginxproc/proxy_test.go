@@ -26,9 +26,11 @@ import (
 	"headgate/test/kit/needs"
 )
 
-// confTemplate is a minimal nginx.conf. Like the real one, it reports the master's PID and each worker's generation on the control
-// socket. The generation is the name of a configuration. GET / responds with it, so that tests can see which configuration is active.
-// Each worker records its generation in the shared dict, under the key "w/<PID>".
+// confTemplate is a minimal nginx.conf. The generation is the name of a configuration, such as "one". GET / responds with it, so that tests
+// can see which configuration is active.
+//
+// Like the real nginx.conf, it reports its state on the control socket: an ID of this start of nginx ("boot"), the master's PID, and each
+// worker's generation. For that, a worker records its generation in the shared dict, under the key "w/<PID>".
 var confTemplate = template.Must(template.New("").Parse(`
 {{range .Modules}}load_module {{.}};
 {{end}}daemon off;
@@ -75,11 +77,11 @@ http {
 
 // nginxTestEnv provides a temporary folder and a free port for a real nginx, and kills that nginx when the test ends.
 //
-// The type under test, Proxy, supervises nginx. Its method Apply starts or reloads nginx. Adopt takes over an nginx that an earlier daemon
-// has left running. Resume does the same, but in managed mode it also starts a new master from the nginx.conf on disk if there is no usable
-// master. In managed mode, the daemon starts nginx; in external mode, systemd does.
-//
-// The tests use inspectProcess(pid), whose second result says whether a process is alive.
+// The type under test, Proxy, supervises nginx. In managed mode, which most tests use, the Proxy starts nginx. In external mode, systemd
+// does. The main methods of a Proxy are:
+//   - Apply starts or reloads nginx with a configuration.
+//   - Adopt takes over an nginx that an earlier daemon has left running.
+//   - Resume tries Adopt first. If that fails in managed mode, it starts nginx with the nginx.conf on disk.
 type nginxTestEnv struct {
 	t            *testing.T
 	dir          string
@@ -272,9 +274,10 @@ func TestStartReloadStop(t *testing.T) {
 	if err := stop(); err != nil {
 		t.Fatal(err)
 	}
-	if _, ok := inspectProcess(pid); ok {
+	if _, alive := inspectProcess(pid); alive {
 		t.Error("the master is still running")
 	}
+	// nginx.conf.new holds a configuration while it is tested, and nginx.conf.last holds the previous one for a rollback.
 	for _, f := range []string{"control.sock", "nginx.conf.new", "nginx.conf.last", "nginx.pid"} {
 		if _, err := os.Stat(env.path(f)); !errors.Is(err, os.ErrNotExist) {
 			t.Errorf("%s left behind (%v)", f, err)
@@ -377,7 +380,7 @@ func TestMasterKilled(t *testing.T) {
 			t.Fatalf("%q, %v", got, err)
 		}
 		for _, w := range before.Workers {
-			env.eventually("the end of the orphan", func() bool { _, ok := inspectProcess(w.PID); return !ok })
+			env.eventually("the end of the orphan", func() bool { _, alive := inspectProcess(w.PID); return !alive })
 		}
 	}
 	if n := proxy.Condition().Restarts; n != 2 {
@@ -584,7 +587,8 @@ func (p fixedPIDObserver) State(context.Context) (luapush.State, error) {
 	return luapush.State{MasterPID: p.pid}, nil
 }
 
-// Both ways to wait for a process must block while it lives, and return once it is dead, both before and after it has been reaped.
+// A process has two methods that wait for its exit: wait uses a pidfd, and waitPolling polls. Both must block while the process lives. Both
+// must return once it is dead, whether or not it has been reaped.
 func TestProcessWait(t *testing.T) {
 	for name, wait := range map[string]func(process, context.Context) error{
 		"pidfd": process.wait, "polling": process.waitPolling,
@@ -594,8 +598,8 @@ func TestProcessWait(t *testing.T) {
 			if err := cmd.Start(); err != nil {
 				t.Fatal(err)
 			}
-			p, ok := inspectProcess(cmd.Process.Pid)
-			if !ok {
+			p, alive := inspectProcess(cmd.Process.Pid)
+			if !alive {
 				t.Fatal("not there")
 			}
 			short, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
@@ -673,7 +677,7 @@ func TestSocketRemoved(t *testing.T) {
 				if s, err := env.client.State(t.Context()); err != nil || s.MasterPID != current || current == old {
 					t.Errorf("state %+v, %v; master %d, was %d", s, err, current, old)
 				}
-				env.eventually("the end of the old master", func() bool { _, ok := inspectProcess(old); return !ok })
+				env.eventually("the end of the old master", func() bool { _, alive := inspectProcess(old); return !alive })
 				old = current
 			}
 			env.apply(proxy, env.conf("two", "", ""))
@@ -737,7 +741,7 @@ func (n *nginxTestEnv) restartExternally(proxy *Proxy) {
 	if err := unix.Kill(pid, unix.SIGTERM); err != nil {
 		n.t.Fatal(err)
 	}
-	n.eventually("the end", func() bool { _, ok := inspectProcess(pid); return !ok })
+	n.eventually("the end", func() bool { _, alive := inspectProcess(pid); return !alive })
 	n.startIndependently(n.conf("one", "", ""))
 	n.eventually("the new control socket", func() bool {
 		running, err := proxy.Resume(n.t.Context())

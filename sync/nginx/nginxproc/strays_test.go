@@ -99,16 +99,16 @@ func TestOrphansBesideAnAdoptedMaster(t *testing.T) {
 // yet, and starts another master on the same listeners. It must stop the slow master later.
 func TestTwoMasters(t *testing.T) {
 	env := newNginxTestEnv(t)
-	firstMaster := env.startUnsupervised(env.conf("one", env.pauseLua(), ""))
+	firstMaster := env.startUnsupervised(env.conf("one", env.pauseLua(), "")) // pauseLua does nothing while there is no file "hold"
 	env.kill(firstMaster)
 
-	// Start a master as the dying daemon would have. Because the file "hold" exists, the Lua code from pauseLua renames it to "held", and
-	// pauses that master until the test deletes "held".
+	// The next master will rename this file to "held" while it loads its configuration, and will then pause until "held" is deleted.
 	if err := os.WriteFile(env.path("hold"), nil, confMode); err != nil {
 		t.Fatal(err)
 	}
 
-	// proxy plays the next daemon. It does not run yet: the test first borrows its methods to start the slow master by hand.
+	// Start that slow master by hand, as the dying daemon would have. proxy plays the next daemon, and does not run yet. Its methods only
+	// supply the arguments and the sockets here.
 	proxy := New(env.proxyConfig())
 	// The master inherits the listening sockets of the orphans, as open files whose numbers are passed in its environment.
 	inherited := proxy.copyOrphanSockets()
@@ -142,13 +142,13 @@ func TestTwoMasters(t *testing.T) {
 func TestStartingWorkerIsNotAdoptedAsMaster(t *testing.T) {
 	env := newNginxTestEnv(t)
 	c := env.conf("one", "", "")
-	// Put the pause at the start of each worker's initialization.
+	// Let each worker run the code from pauseLua when it starts.
 	c.Text = []byte(strings.Replace(string(c.Text), "init_worker_by_lua_block { ", "init_worker_by_lua_block { "+env.pauseLua(), 1))
 	master := env.startUnsupervised(c)
 	if err := os.Chmod(env.dir, 0o777); err != nil { // under root, the workers run as the user "nobody"
 		t.Fatal(err)
 	}
-	// The file "hold" makes the next process that runs the code from pauseLua rename it to "held", and wait until "held" is deleted.
+	// The next worker will rename this file to "held", and will then pause until "held" is deleted.
 	if err := os.WriteFile(env.path("hold"), nil, confMode); err != nil {
 		t.Fatal(err)
 	}
@@ -186,7 +186,7 @@ func (n *nginxTestEnv) pauseLua() string {
 func TestMasterDiesDuringTheSearch(t *testing.T) {
 	env := newNginxTestEnv(t)
 	proxy := New(env.proxyConfig())
-	// A large process takes longer to die, which makes the race more likely.
+	// Make nginx allocate 64 MiB. A large process takes longer to die, which makes the race more likely.
 	env.apply(proxy, env.conf("one", `package.ballast = string.rep("x", 64 * 2^20)`, ""))
 	for range 10 {
 		// Search for strays continuously, and kill the master meanwhile. Then check that a worker still serves, and start a new master.

@@ -297,10 +297,8 @@ func TestFollowRemovesUnneededWatches(t *testing.T) {
 }
 
 // To notice changes of a path, a Watch puts inotify watches on some folders, and reacts only to certain names in them. For example,
-// following etc/f needs a watch on the folder etc for the name etc/f, and a watch on the test's folder for the name etc.
-//
-// Each case has the path to follow, the expected folders and names, and further paths whose events must count as changes (alsoRelevant). ""
-// is the test's folder, and ".." is its parent.
+// following etc/f needs two watches. The watch on the folder etc reacts to the name etc/f. The watch on the test's folder reacts to the
+// name etc, in case that folder is replaced.
 func TestWatchTargetsOfAPath(t *testing.T) {
 	d := newTestDir(t)
 	d.write("etc/f", "1")
@@ -311,15 +309,19 @@ func TestWatchTargetsOfAPath(t *testing.T) {
 		follow                       string
 		folders, names, alsoRelevant []string
 	}{
+		// The columns are the path to follow, the folders that must be watched, the names that matter, and further paths whose events must count
+		// as changes. "" is the test's folder, and ".." is its parent.
 		{"etc/f", []string{"", "etc"}, []string{"etc", "etc/f"}, nil},
 		{"etc", []string{"", "etc"}, []string{"etc"}, []string{"etc/anything"}},
-		// Neither none/at/all nor the circular link in the last case leads to anything. The Watch then waits for the first missing or unusable
-		// name to change. It also watches the parent of the test's folder, to notice if that folder is replaced.
+		// The path does not exist, so the Watch waits for its first missing element, "none", to appear in the test's folder. It also watches the
+		// parent, in case the test's folder is replaced.
 		{"none/at/all", []string{"", ".."}, []string{"", "none"}, nil},
+		// The Watch watches srv, which holds the link, and the final folder conf. It also watches the parent of each.
 		{
 			"srv/current/conf", []string{"", "srv", "srv/releases/1", "srv/releases/1/conf"},
 			[]string{"srv", "srv/current", "srv/releases/1/conf"}, []string{"srv/releases/1/conf/anything"},
 		},
+		// A link to itself is handled like a missing path: the Watch waits for the link to change.
 		{"loop", []string{"", ".."}, []string{"", "loop"}, nil},
 	} {
 		got := newWatchTargets([]string{d.path(c.follow)})

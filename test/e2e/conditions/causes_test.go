@@ -63,6 +63,7 @@ func (h *host) status() admin.Status {
 	losses.Observe(h.Time.Add(-time.Second), healthyHost().inventory)
 	withVIP := config.Config{VIP: config.VIP{Interface: "eth0", Addresses: []string{"192.0.2.10"}}}
 	s := h.Status
+	// The nil argument of FailingRoutes is the list of failed requests by reason, which these tests do not need.
 	s.Conditions = slices.Concat(s.Conditions, losses.Observe(h.Time, h.inventory), symptoms.FailingRoutes(h.failingRoutes, nil, neverClosed),
 		h.builds.Conditions(h.Time), h.vip.HostConditions(withVIP))
 	return s
@@ -98,7 +99,8 @@ func sourceCauses() []cause {
 		{health.KubeconfigNotInUse, statusFails, func(h *host) { h.Source = admin.Source{Synced: true, PreviousKubeconfig: true} }},
 		{health.PermissionMissing, noFailure, func(h *host) { h.Source.MissingPermissions = []string{"watch services"} }},
 		{health.CredentialExpiring, noFailure, func(h *host) { h.Source.Credential = &admin.Credential{Kind: "token"} }},
-		// With several clusters, the home cluster defines the routes. StoredAt is set while the daemon uses a saved copy of its objects.
+		// If a host serves several clusters, one of them defines the routes: the home cluster. StoredAt is set while the daemon cannot reach it,
+		// and uses a saved copy of its objects.
 		{health.HomeClusterUnavailable, statusFails, func(h *host) { h.Source.StoredAt = h.Time }},
 		{health.ClusterProblem, statusFails, func(h *host) {
 			h.Clusters = []admin.Cluster{{Name: "green", InUse: true, Source: admin.Source{Error: "401"}, Problems: []string{"401"}}}
@@ -160,6 +162,7 @@ func hostCauses() []cause {
 		{health.DirectivesRefused, statusFails, func(h *host) { h.RefusedIncludes = []string{"site.conf"} }},
 		{health.DirectivesMissing, statusAndDoctorFail, func(h *host) { h.MissingIncludes = []string{"site.conf"} }},
 		{health.WrongCluster, statusFails, worseThanPartner(served.OtherCluster)},
+		// Shares say how the traffic is divided among several clusters, such as 90:10.
 		{health.SharesOutdated, statusFails, worseThanPartner(served.OutdatedShares)},
 		{health.RoutesMissing, statusFails, worseThanPartner(served.MissingRoutes)},
 		{health.BehindPartner, statusFails, worseThanPartner(served.MissedChanges)},
@@ -232,9 +235,11 @@ func externalCauses() []cause {
 		{health.MemberLinkFailing, noFailure, func(h *host) {
 			h.vip.Gossip = &gossip.Status{Conditions: []gossip.Condition{{Peer: "edge2", Message: "it has another key"}}}
 		}},
-		// A host gives its addresses a long lifetime in the kernel if no other host could take them over.
+		// HasLongLifetime is set if no other host could take over. The VIPs then stay in the kernel for a long time, even if the VIP process
+		// ends.
 		{health.NoStandby, noFailure, func(h *host) { h.vip.HasLongLifetime = true }},
 		{health.HostNameClash, noFailure, func(h *host) { h.vip.Gossip = &gossip.Status{Clash: "another host is called edge1"} }},
+		// Together with this host, MaxHosts other members are one too many.
 		{health.GroupTooLarge, noFailure, func(h *host) { h.vip.Members = slices.Repeat(h.vip.Members, speaker.MaxHosts) }},
 		{health.HostsDiffer, noFailure, func(h *host) {
 			h.Group.Differences = []drift.Difference{{Hosts: []string{"edge2"}, Part: drift.Version, Items: []string{"v0"}}}

@@ -22,12 +22,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// failureCase describes one way to make a request fail, and the reason and HTTP status that the gateway must record for it. Each case
-// gets its own Ingress, Service and hostname.
-// For example, the Ingress of the case no-route sends no-route.test/app to the Service no-route.
-//
-// The type sender is a function that sends the requests of a case. sendGETs(path, count, headers...) returns one that sends ordinary
-// requests. The sender from sendRaw(method, text) writes the request line and the Host header, followed by text, which may be malformed.
+// failureCase describes one way to make a request fail, and the reason and HTTP status that the gateway must record for it. Each case gets
+// its own Ingress, Service and hostname. For example, the Ingress of the case no-route sends no-route.test/app to the Service no-route.
 type failureCase struct {
 	reason failure.Reason // empty for a request that must count as a success
 	status int
@@ -41,7 +37,7 @@ type failureCase struct {
 	policy      string           // the spec of an EdgePolicy
 	plugin      string           // the Lua source of a plugin for the route
 	edit        [2]string        // {old, new} text to replace in the Ingress manifest
-	send        sender           // nil sends one GET
+	send        sender           // a function that sends the case's requests; nil sends one GET for /app
 	// unrouted is true if the request ends before it has a route.
 	unrouted bool
 }
@@ -79,6 +75,7 @@ func gatewayCases() []failureCase {
 	return []failureCase{
 		// Without its class, the Ingress is not served.
 		{reason: "unknown-host", status: 404, edit: [2]string{"  ingressClassName: edge\n", ""}, unrouted: true},
+		// The second argument of sendGETs is the number of requests. Any further arguments are headers.
 		{reason: "no-route", status: 404, send: sendGETs("/other", 1), unrouted: true},
 		// The Service has no port 99, so the route fails closed.
 		{reason: "route-closed", status: 503, edit: [2]string{"number: 80", "number: 99"}},
@@ -90,6 +87,7 @@ func gatewayCases() []failureCase {
 		{reason: "loop-detected", status: 500, annotations: annotate("configuration-snippet=rewrite ^ /app/again last;")},
 		{reason: "fixed-response", status: 410, policy: "respond: {status: 410, body: gone}"},
 		{reason: "maintenance", status: 503, policy: "maintenance: {}"},
+		// sendRaw writes the request line and the Host header, and then the given text, which may be malformed.
 		{reason: "bad-request", status: 400, send: sendRaw("POST", "Content-Length: many\r\n\r\n"), unrouted: true},
 		// A backend could read this path as /app/admin, which installSharedObjects protects with an IP allow-list.
 		{reason: "ambiguous-url", status: 400, send: sendGETs("/app/admin;x", 1)},
@@ -267,9 +265,11 @@ func installSharedObjects(t *testing.T, s *testGateway) {
 	h2.StartTLS()
 	t.Cleanup(h2.Close)
 	// The case ambiguous-url needs a second Ingress on its host, which protects /app/admin with an IP allow-list. The last argument of s.Write
-	// builds that Ingress. It starts with the usual manifest for the name "admin". protectedPath changes its host and its path, and
-	// strings.Replace changes its Service.
-	protectedPath := strings.NewReplacer("admin.test", "ambiguous-url.test", "/app", "/app/admin")
+	// builds it from the usual Ingress for the name "admin":
+	//
+	//	usual:   admin.test/app               → Service admin
+	//	result:  ambiguous-url.test/app/admin → Service ambiguous-url
+	moveToAdminPath := strings.NewReplacer("admin.test", "ambiguous-url.test", "/app", "/app/admin")
 	s.Write("shared.yaml",
 		product.Service{Name: "auth-401"}.At(startBackend(t, respondWith(401))),
 		product.Service{Name: "auth-403"}.At(startBackend(t, respondWith(403))),
@@ -277,7 +277,7 @@ func installSharedObjects(t *testing.T, s *testGateway) {
 		product.Service{Name: "h2"}.At(h2.Listener.Addr().String()),
 		product.TLSSecret("tls", product.Issue(t, ca, "site", "client-certificate.test", "misdirected.test")),
 		fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {name: ca}, stringData: {ca.crt: %q}}", product.CertificatePEM(ca)),
-		strings.Replace(protectedPath.Replace(ingress("admin", "whitelist-source-range=192.0.2.0/24")),
+		strings.Replace(moveToAdminPath.Replace(ingress("admin", "whitelist-source-range=192.0.2.0/24")),
 			"service: {name: admin", "service: {name: ambiguous-url", 1))
 }
 

@@ -122,10 +122,10 @@ var (
 	}
 )
 
-// drawMostlyUsual picks a random value. It picks from odd about once in n times, and otherwise from usual. label names the value in rapid's
-// report of a failure.
-func drawMostlyUsual(rt *rapid.T, label string, n int, usual, odd []string) string {
-	if rapid.IntRange(1, n).Draw(rt, label+" is odd") == n {
+// drawMostlyUsual picks a random value from usual. About once in oddOneIn calls, it picks from odd instead. label names the value in
+// rapid's report of a failure.
+func drawMostlyUsual(rt *rapid.T, label string, oddOneIn int, usual, odd []string) string {
+	if rapid.IntRange(1, oddOneIn).Draw(rt, label+" is odd") == oddOneIn {
 		usual = odd // draw from the odd values this time
 	}
 	return rapid.SampledFrom(usual).Draw(rt, label)
@@ -161,8 +161,8 @@ func drawTarget(rt *rapid.T, host string) string {
 		if i > 0 {
 			path += "/"
 		}
-		// One invalid segment spoils the whole request, so keep them rare. A segment is odd once in 3 times. It is then drawn from oddSegments
-		// plus one extra candidate, possiblyBad, which is itself invalid only once in 4 times.
+		// One invalid segment spoils the whole request, so keep them rare. A third of the segments are drawn from the odd list. That list has
+		// just one entry that can be invalid, possiblyBad, and even that entry is invalid only a quarter of the time.
 		possiblyBad := drawMostlyUsual(rt, "bad segment", 4, oddSegments, badSegments)
 		path += drawMostlyUsual(rt, "segment", 3, segments, append(oddSegments, possiblyBad))
 	}
@@ -200,7 +200,7 @@ func drawHostHeader(rt *rapid.T, host string) string {
 }
 
 // `headgate explain` predicts how the gateway handles a request. This test compares the prediction with the real response for random
-// requests, with and without trusted forwarding headers.
+// requests. In the case "trusted", the gateway believes the client's X-Forwarded-* headers, because 127.0.0.1 is a trusted proxy.
 func TestExplainMatchesRealResponses(t *testing.T) {
 	outcomeCounts := map[string]int{}
 	for _, c := range []struct{ name, extraManifests, settings string }{
@@ -215,7 +215,7 @@ func TestExplainMatchesRealResponses(t *testing.T) {
 					rapid.Check(t, func(rt *rapid.T) {
 						// rapid runs this function 100 times. That is too few for the rarest outcome (1 request in 220), so send 6 requests per run.
 						for range 6 {
-							// compare checks one request. Count the kind of outcome that it returns, for the check at the end of the test.
+							// compare checks one request, and returns the kind of its outcome, such as "redirect".
 							outcomeCounts[g.compare(rt, t.Context(), drawRequest(rt, overTLS))]++
 						}
 					})

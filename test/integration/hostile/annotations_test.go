@@ -123,9 +123,11 @@ type annotationCase struct {
 func buildAnnotationCases(g *gateway) (map[string]string, []annotationCase) {
 	files := map[string]string{}
 	var cases []annotationCase
-	// add creates the cases for a list of annotations, with one manifest file for each annotation. kind is "i" for Ingress annotations and "s"
-	// for Service annotations. It is the first letter of the names, so "i3-7" is the case of Ingress annotation 3 with value 7. render returns
-	// the manifests of one case. It gets alternating annotation names and values: first the tested annotation, then its prerequisites.
+	// add creates the cases for a list of annotations, with one manifest file for each annotation.
+	//   - kind is "i" for Ingress annotations, and "s" for Service annotations. It begins the names of the objects: "i3-7" has
+	//     Ingress annotation number 3 with value number 7.
+	//   - render returns the manifests of one case. pairs has alternating names and values: first the tested annotation, and then
+	//     the other annotations that it needs.
 	add := func(kind string, list []annotations.Annotation, render func(name, host string, pairs []string) string) {
 		for i, annotation := range list {
 			var b strings.Builder
@@ -143,6 +145,7 @@ func buildAnnotationCases(g *gateway) (map[string]string, []annotationCase) {
 				pairs := []string{testCase.key, value}
 				prerequisites := prerequisiteAnnotations(annotation.Name)
 				for k := 0; k+1 < len(prerequisites); k += 2 {
+					// The tested annotation may itself be in the list, as auth-signin is. Only testCase.key has a prefix, so compare the ends.
 					wouldReplaceTestedValue := strings.HasSuffix(testCase.key, prerequisites[k])
 					if !wouldReplaceTestedValue {
 						pairs = append(pairs, prerequisites[k], prerequisites[k+1])
@@ -160,8 +163,8 @@ func buildAnnotationCases(g *gateway) (map[string]string, []annotationCase) {
 			backend = "mute" // "good" speaks only plain HTTP, so use the Service that closes each connection at once
 		}
 		overridingIngress := ""
-		// Each cipher list that OpenSSL rejects would cost several runs of `nginx -t`. To save that time, a second Ingress for the same host sets
-		// valid ciphers, which override the hostile ones. TestCiphersOfOneHost covers a rejected list.
+		// Each cipher list that OpenSSL rejects would cost several runs of `nginx -t`. To save that time, add a second Ingress for the same host.
+		// Its valid list, HIGH, overrides the hostile one. TestCiphersOfOneHost covers a rejected list.
 		if strings.HasSuffix(pairs[0], "/ssl-ciphers") {
 			overridingIngress = ingress("z"+name, host, prefix("/z", backend), annotated(pairs[0], "HIGH"))
 		}
@@ -191,11 +194,11 @@ func TestHostileAnnotations(t *testing.T) {
 	directives, err := parseConf(conf)
 	product.Must(t, err)
 	for _, v := range hostileValues() {
-		// A hostile value is a legitimate argument of these three directives, as long as it stays one argument. Remove it there, so that the
-		// search below does not report it.
+		// These three directives take an annotation's value as their argument, which is safe as long as it stays one argument. Remove that
+		// argument, so that the search below does not report it.
 		removeArgument(directives, []string{"fastcgi_index", "proxy_ssl_name", "grpc_ssl_name"}, strings.TrimSpace(v))
 	}
-	// Search nginx.conf for unexpected directives, and for arguments with the word "evil", which marks the hostile strings.
+	// Search nginx.conf, from its top level (""), for unexpected directives and for the word "evil", which marks the hostile strings.
 	if found := findInjections(directives, "", hostileMarker); len(found) > 0 {
 		t.Errorf("not expected: %s", truncate(strings.Join(found, ", "), 2000))
 	}
@@ -235,8 +238,11 @@ func TestHostileAnnotations(t *testing.T) {
 			t.Errorf("no problem is reported for %s of %s: %q", field, testCase.object, truncate(testCase.value, 80))
 		}
 	}
-	// nginx may only be reloaded for its first start, and for the few settings that are part of nginx.conf: a profile (a route's backend
-	// protocol and buffers), an identity (the TLS settings for a backend), or a host's own TLS settings.
+	// Only a few settings are part of nginx.conf, so only these reasons for a reload are acceptable:
+	//   - first-start
+	//   - new-profile: a route has a new combination of backend protocol and buffers
+	//   - new-identity: a route has new TLS settings for its backend
+	//   - host-tls: a host has its own TLS settings
 	for reason, n := range status.Reloads {
 		// The first use of ssl-passthrough changes the HTTPS listener, which also needs one reload.
 		if reason == "listener" && n == 1 && g.hasTLSPassthrough() {

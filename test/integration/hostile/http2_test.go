@@ -383,7 +383,8 @@ func (c *rawHTTP2Client) readResponse(id uint32) (clientResponse, error) {
 
 var errReset = errors.New("reset")
 
-// observeHTTP2Outcome sends the case's request on a new connection, and describes the result in the format of wants.
+// observeHTTP2Outcome sends the case's request on a new connection, and describes the result in the format of wants. It then sends a
+// harmless second request, the sentinel, on the same connection. A wrong response to the sentinel reveals request smuggling.
 func (g *gateway) observeHTTP2Outcome(t *testing.T, testCase http2Case) string {
 	t.Helper()
 	for _, b := range g.backends {
@@ -399,8 +400,7 @@ func (g *gateway) observeHTTP2Outcome(t *testing.T, testCase http2Case) string {
 	}
 	defer func() { _ = c.conn.Close() }()
 	const caseStream, sentinelStream = 1, 3 // a client's stream IDs are odd
-	// backendRequests lists the requests that have reached a backend. With the argument true, it leaves out the sentinel, a harmless second
-	// request that is sent further down. The early returns have not sent it yet.
+	// backendRequests lists the requests that have reached a backend. Its argument says whether the sentinel was sent and must be left out.
 	const noSentinel = false
 	if err := c.writeRequest(caseStream, testCase); err != nil {
 		return "closed → " + strings.Join(g.backendRequests(noSentinel), ", ")
@@ -421,19 +421,17 @@ func (g *gateway) observeHTTP2Outcome(t *testing.T, testCase http2Case) string {
 	if err == nil {
 		response, err = c.readResponse(sentinelStream)
 	}
-	alive := err == nil
-	if alive && response.String() != "200 sentinel" {
+	sentinelAnswered := err == nil
+	if sentinelAnswered && response.String() != "200 sentinel" {
 		got += ", sentinel got " + response.String()
 	}
-	return got + " → " + strings.Join(g.backendRequests(alive), ", ")
+	return got + " → " + strings.Join(g.backendRequests(sentinelAnswered), ", ")
 }
 
 // testFrameFloods sends 2,000 frames of one kind on a connection. The gateway may close that connection, but must keep serving other
 // clients.
 func testFrameFloods(t *testing.T, g *gateway) {
-	// Each function sends one step of a flood, and is called with the stream IDs 1, 3, 5 and so on. "empty data" and "continuations" open
-	// stream 1 in their first step, and then send empty frames on it. The argument false leaves END_STREAM or END_HEADERS unset, so the body
-	// or the headers never end.
+	// Each function sends one step of a flood, and is called with the stream IDs 1, 3, 5 and so on.
 	for name, flood := range map[string]func(*rawHTTP2Client, uint32) error{
 		"rapid reset": func(c *rawHTTP2Client, id uint32) error {
 			if err := c.writeHeaders(id, requestFields("GET", "one.test", "/x"), true); err != nil {
@@ -443,6 +441,8 @@ func testFrameFloods(t *testing.T, g *gateway) {
 		},
 		"settings": func(c *rawHTTP2Client, _ uint32) error { return c.framer.WriteSettings() },
 		"pings":    func(c *rawHTTP2Client, _ uint32) error { return c.framer.WritePing(false, [8]byte{}) },
+		// The next two floods open stream 1, and then send empty frames on it. "false" leaves END_STREAM unset in the first flood, and
+		// END_HEADERS in the second. So the body or the headers never end.
 		"empty data": func(c *rawHTTP2Client, id uint32) error {
 			if id == 1 {
 				return c.writeHeaders(1, requestFields("POST", "one.test", "/x"), false)

@@ -59,13 +59,14 @@ func hostileModel(s string) *model.Model {
 			Backends:     []model.Backend{{Upstream: id, Weight: 1}},
 			Retry:        model.Retry{Tries: 3},
 			MaxBodyBytes: 1 << 20,
-			Profile:      model.Profile{BodyClass: model.BodyClass("?" + s)}, // "?" makes sure that the class is unknown
+			Profile:      model.Profile{BodyClass: model.BodyClass("?" + s)}, // With the "?", no s can be a valid class of body size limits.
 			Source:       model.Source{Kind: s, Namespace: s, Name: s, Service: s, Port: s},
 		}
 	}
 	closed := route(model.PathExact, "/closed")
 	closed.Unavailable = s // the reason why this route returns 503
-	// Use s as the host's name. If s has a slash, split it as the key NAME/LISTENER, which makes this a host of a Gateway listener.
+	// Use s as the host's key. A key has the form NAME for a host of an Ingress, and NAME/LISTENER for a host of a Gateway listener. So
+	// "evil/x" becomes the host "evil" on the listener "x".
 	key := model.ParseHostKey(s)
 	if key.Listener == "" {
 		key.Name = model.HostName(s) // keep a trailing slash, which ParseHostKey would remove
@@ -297,15 +298,15 @@ func (p *standaloneProxy) push(m *model.Model) {
 	m.Settings = testProxySettings()
 	keys, err := p.client.Keys(p.t.Context())
 	product.Must(p.t, err)
-	// The proxy stores JSON bodies by their hash. For each object's key, it stores a pointer to such a hash. plan.Changes compares these
-	// bodies and pointers with the new model, and gives the records to push. It expects the length of each stored body, but a dummy length is
-	// enough here.
+	// The proxy stores each object in two steps: a pointer maps the object's key to a hash, and that hash names a JSON body. plan.Changes
+	// compares the stored pointers and bodies with the new model. It wants the length of each stored body, but a dummy length is enough here.
 	lengthByHash := map[string]int{}
 	for _, b := range keys.Bodies {
 		lengthByHash[b] = 1
 	}
 	p.revision++
 	records := plan.Changes(keys.Pointers, lengthByHash, luastate.NewEncoder().Encode(m)).Records(p.revision)
+	// AnyBase makes the proxy accept the records whatever its current revision is.
 	if _, err := p.client.Push(p.t.Context(), luapush.Push{AnyBase: true, Revision: p.revision, Records: records}); err != nil {
 		p.t.Fatal(err)
 	}
@@ -466,9 +467,14 @@ func TestHostileManifests(t *testing.T) {
 		if !isValidText(s) {
 			continue // YAML cannot represent this string
 		}
-		// ingress(name, host, parts...) returns a manifest, in which a part such as prefix("/", "good") routes a path to a Service. The first
-		// letter of each name says where the hostile string goes: p path, r regex, h host, s Service, t TLS, c ingressClassName, k class
-		// annotation, a other annotations.
+		// Each Ingress has the hostile string in another field. The first letter of its name says in which:
+		//
+		//	p  an Exact and a Prefix path    t  the TLS section
+		//	r  a regular expression          c  ingressClassName
+		//	h  the host                      k  the class annotation
+		//	s  the backend's Service         a  another annotation
+		//
+		// The arguments of ingress are the name, the host, and parts such as prefix(path, Service).
 		b.WriteString(ingress(fmt.Sprintf("p%d", i), fmt.Sprintf("p%d.test", i), exact("/"+s, "good"), prefix("/p/"+s, "good"),
 			prefix("/good", "good")))
 		b.WriteString(ingress(fmt.Sprintf("r%d", i), fmt.Sprintf("r%d.test", i), implementationSpecific("/"+s, "good"),
@@ -493,7 +499,8 @@ func TestHostileManifests(t *testing.T) {
 		// Finally, use the string as the name of an Ingress, and as the name and content of a Secret.
 		b.WriteString(ingress(s, "n.test", prefix("/"+fmt.Sprint(i), "good")))
 		b.WriteString(product.RawTLSSecret(quote(s), []byte(s), []byte(s)))
-		// If a client can request the hostile path, expect both the Exact route and a path below the Prefix route of the Ingress "p".
+		// If a client can request the hostile path, two requests to the Ingress "p" must succeed. For s = "evil", those are /evil for the Exact
+		// route, and /p/evil/x for the Prefix route.
 		path := "/" + s
 		hasControlCharacter := strings.ContainsFunc(path, func(r rune) bool { return r < 0x20 || r == 0x7f })
 		if isRequestable(path) && !hasControlCharacter {
@@ -512,8 +519,7 @@ func TestHostileManifests(t *testing.T) {
 		host, target, _ := strings.Cut(s, " ")
 		g.expectGet(host, target, "200 good")
 		g.expectGet(host, "/good", "200 good")
-		// Append an "x" (%78) to the target. A target that ends in "/x" lies below the Prefix path, and still matches. Any other target is the
-		// Exact path, and must stop matching.
+		// Append an "x" (%78) to the target. /p/evil/xx still lies below the Prefix path, but /evilx must not match the Exact path.
 		if strings.HasSuffix(target, "/x") {
 			g.expectGet(host, target+"%78", "200 good")
 		} else {

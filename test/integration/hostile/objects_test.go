@@ -116,8 +116,8 @@ func FuzzObjects(f *testing.F) {
 		[]byte(`{"Services":[{"spec":{"type":"ExternalName","externalName":"a;b{}$x","ports":[{"port":70000,"targetPort":-1}]}}],` +
 			`"Slices":[{"addressType":"IPv6","ports":[{"port":-1},{}],"endpoints":[{"addresses":["::1%lo","::ffff:10.0.0.1",""]},{}]}]}`))
 	nginxLayout, _ := testLayout(f, f.TempDir()) // the paths and modules of the installed nginx
-	// A valid Service may enable two optional parts of nginx.conf: the Lua hook for the log phase, and the locations for concurrency limits.
-	// Always render both, so that they cause no difference.
+	// Two parts of nginx.conf do depend on the objects: the Lua hook for the log phase, and the locations for concurrency limits. A valid
+	// Service can enable either. These flags render both parts in any case, so that they cause no difference.
 	nginxLayout.KeepLogPhase = true
 	nginxLayout.KeepLimited = true
 	emptyModel := compose.New(builderOptions()).Build(&snapshot.Snapshot{}, time.Unix(0, 0)).Model
@@ -130,17 +130,17 @@ func FuzzObjects(f *testing.F) {
 		s := o.toSnapshot()
 		builder := compose.New(builderOptions())
 		result := builder.Build(s, time.Unix(1e9, 0))
-		// In production, nginx validates the regular expressions that the first build has found, and a second build uses the verdicts. Pretend
-		// that nginx has rejected every second regular expression.
-		regexErrors := map[string]string{}
+		// In production, nginx compiles the regular expressions that the first build has found. A second build then knows which are valid.
+		// Simulate that, and pretend that nginx has rejected half of them.
+		errorByPattern := map[string]string{}
 		for i, pattern := range result.UnvalidatedRegexes {
 			if i%2 == 0 {
-				regexErrors[pattern] = "" // accepted
+				errorByPattern[pattern] = "" // no error, so the pattern is valid
 			} else {
-				regexErrors[pattern] = "is bad"
+				errorByPattern[pattern] = "is bad"
 			}
 		}
-		builder.StoreRegexVerdicts(regexErrors)
+		builder.StoreRegexVerdicts(errorByPattern)
 		result = builder.Build(s, time.Unix(1e9, 0))
 		checkModel(t, result.Model)
 		for _, p := range result.Problems {

@@ -20,20 +20,18 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// The type host is the gateway under test, which is named Edge_1. h.runCLI(t, 0, ...) runs a headgate command, expects the exit code 0, and
-// returns its output. h.configure writes headgate.yaml; its arguments are YAML for metrics.remote, for metrics, and for the top level.
-
 // prometheus is a running Prometheus server that scrapes the gateway under test.
 type prometheus struct {
 	address string
-	host    *host
+	host    *host // the gateway under test, which is named Edge_1
 }
 
 // startPrometheus configures and starts Prometheus as docs/operations/metrics.md describes for setups without the Prometheus Operator.
 func startPrometheus(t *testing.T, h *host) *prometheus {
 	t.Helper()
 	p := &prometheus{product.FreeAddress(t), h}
-	// The scrape configuration that headgate prints expects the token and the certificate under these file names.
+	// The scrape configuration that headgate prints expects the token and the certificate under these file names. runCLI runs a headgate
+	// command and returns its output. The 0 is the expected exit code.
 	h.writeFile(t, "headgate-metrics.token", h.runCLI(t, 0, "token", "create", "prometheus", "--role", "metrics"))
 	h.writeFile(t, "headgate-edge-1.crt", h.runCLI(t, 0, "scrape-config", "--format", "certificate"))
 	// A scrape that times out on a busy machine only delays the test.
@@ -87,6 +85,7 @@ func ingress(name, annotations, spec, service string) string {
 // Ingress and a reload. It also returns the separate network namespace in which the process that manages the VIP runs.
 func startBusyHost(t *testing.T) (*host, *viplab.Host) {
 	t.Helper()
+	// Start a lab with one host, which runs the VIP process and has the VIP "web".
 	lab := viplab.New(t, viplab.Config{
 		Binary: product.Binary(), Proxy: viplab.GenerateProxy(t, product.Binary()), Hosts: []string{"a"}, VIPs: viplab.Web(""),
 	})
@@ -103,9 +102,10 @@ func startBusyHost(t *testing.T) (*host, *viplab.Host) {
 	t.Cleanup(backend.Close)
 	h := newHost(t)
 	const vipSettings = "vip: {interface: eth0, groups: [{name: web, addresses: [192.0.2.100, \"2001:db8::100\"]}]}\n"
+	// configure writes headgate.yaml. Its arguments are YAML for metrics.remote, for metrics, and for the top level.
 	h.configure("allow: [127.0.0.0/8]", "", vipSettings)
 	h.Write("team.yaml", product.Class("edge"), product.Service{Name: "web", Namespace: "team"}.At(backend.Listener.Addr().String()),
-		product.TLSSecret("tls, namespace: team", product.Issue(t, nil, "shop", "shop.test")),
+		product.TLSSecret("tls, namespace: team", product.Issue(t, nil, "shop", "shop.test")), // the name is pasted into the YAML metadata
 		ingress("shop", `nginx.ingress.kubernetes.io/ssl-redirect: "false"`, "tls: [{hosts: [shop.test], secretName: tls}],", "web"),
 		ingress("vault", `nginx.ingress.kubernetes.io/ssl-passthrough: "true"`, "", "web"),
 		ingress("broken", "", "", "missing"))
@@ -115,8 +115,8 @@ func startBusyHost(t *testing.T) (*host, *viplab.Host) {
 	h.configure("allow: [127.0.0.0/8]", "ingressNginx: true", vipSettings+"gzip: {enabled: true}")
 	h.runCLI(t, 0, "reload")
 	h.Settle(t)
-	// The daemon and the VIP process have different runtime folders here. Link each one's socket folder into the other's runtime folder, or
-	// the host would report itself as stale.
+	// The daemon and the VIP process look for each other's socket in their own runtime folder. Here they have different runtime folders, so
+	// connect those with two symlinks. Otherwise, the host would report itself as stale.
 	vipFolder := filepath.Dir(vip.Socket())
 	product.Must(t, os.Symlink(vipFolder, filepath.Join(h.RuntimeDir, "vip")))
 	adminFolderOfLab := filepath.Join(filepath.Dir(vipFolder), "admin")
@@ -174,7 +174,8 @@ func TestPrometheus(t *testing.T) {
 			p.awaitData(t,
 				f.Name+`{controller_pod="Edge_1",controller_class="headgate.io/ingress",controller_namespace="headgate",namespace="headgate"}`)
 		}
-		// In the queries below, "@" is short for ingress-nginx's metric prefix, and "SHOP" for the labels of the Ingress shop.
+		// To keep the queries short, "@" stands for ingress-nginx's metric prefix, and "SHOP" for the labels of the Ingress shop. The scrape
+		// configuration renames the label namespace of these metrics to exported_namespace.
 		expand := strings.NewReplacer("@", "nginx_ingress_controller_", "SHOP",
 			`exported_namespace="team",ingress="shop",host="shop.test",service="web"`).Replace
 		p.awaitData(t,
@@ -185,6 +186,7 @@ func TestPrometheus(t *testing.T) {
 			expand(`histogram_quantile(0.5, sum by (le) (rate(@response_duration_seconds_bucket{SHOP}[5m])))`),
 			expand(`@response_size_sum{SHOP} / @response_size_count{SHOP} > 50`),
 			expand(`@ssl_expire_time_seconds{host="shop.test",secret_name="tls"} > time()`),
+			// headgate's own metrics must keep their label namespace.
 			`headgate_service_open_connections{namespace="team",exported_namespace=""}`,
 		)
 	})

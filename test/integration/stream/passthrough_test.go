@@ -32,7 +32,8 @@ func TestPassthrough(t *testing.T) {
 	pod := startTLSPod(t)
 	g := newGateway(t, "", "HEADGATE_LISTENERS_HTTP3=true")
 	echo, _ := g.startEchoPods() // a TCP server that echoes its input
-	// ingress takes the hostname, the Service, and ingress-nginx annotations. Each group of checks adds its own file, case.yaml.
+	// The arguments of ingress are the hostname, the Service, and ingress-nginx annotations without their prefix. base.yaml stays in place
+	// throughout. Each group of checks writes its own objects to case.yaml.
 	g.Write("base.yaml", service("app", pod, ""), service("echo", echo, "headgate.io/proxy-protocol: v1, headgate.io/access-log: 'true'"),
 		ingress("web.apps.test", "app"), ingress("ciphers.test", "app", "ssl-ciphers: HIGH"))
 	g.Start()
@@ -82,6 +83,7 @@ func (g *gateway) testTogglingPassthrough() {
 	g.Write("case.yaml", ingress("app.test", "app"))
 	g.awaitText(terminated, get) // polls until the result of get contains the text
 	g.awaitText(terminated, g.newRequester("web.apps.test", ""))
+	// Until a host uses passthrough, nginx must not inspect TLS handshakes, and the stream process must not run.
 	conf, err := os.ReadFile(filepath.Join(g.RuntimeDir, "nginx.conf"))
 	inspectsHandshakes := bytes.Contains(conf, []byte("client_hello"))
 	if err != nil || inspectsHandshakes || relay.IsRunning(g.socketDir()) {
@@ -91,11 +93,11 @@ func (g *gateway) testTogglingPassthrough() {
 	defer stopOtherHostRequests()
 	stopToggledHostRequests := g.keepRequesting(get, terminated, "passed")
 	defer stopToggledHostRequests()
-	reloads := 0 // the number of reloads that nginx has logged by the end of the first round
+	reloadsAfterFirstRound := 0
 	for round := range 3 {
-		g.Write("case.yaml", ingress("app.test", "app", passthrough))
+		g.Write("case.yaml", ingress("app.test", "app", passthrough)) // adds the annotation ssl-passthrough: "true"
 		g.awaitText("passed", get)
-		// Only the first round reloads nginx. In later rounds, this condition already holds.
+		// The first round reloads nginx. Later rounds do not, so they pass this wait at once.
 		product.Until(g.t, "the two workers from before the reload have exited", func() bool {
 			return strings.Count(product.ErrorLogs(g.Dir), "exited with code 0") >= 2
 		})
@@ -111,9 +113,9 @@ func (g *gateway) testTogglingPassthrough() {
 		product.Must(g.t, err)
 		// nginx logs "reconfiguring" at each reload. The first round must have reloaded, and no later round may reload again.
 		if n := bytes.Count(log, []byte("reconfiguring")); round == 0 {
-			reloads = n
-		} else if n != reloads || n == 0 {
-			g.t.Errorf("nginx has logged %d reloads, and %d after the first passthrough", n, reloads)
+			reloadsAfterFirstRound = n
+		} else if n != reloadsAfterFirstRound || n == 0 {
+			g.t.Errorf("nginx has logged %d reloads, and %d after the first passthrough", n, reloadsAfterFirstRound)
 		}
 	}
 }
@@ -131,13 +133,16 @@ func (g *gateway) testHostnamesAndAccessControl() {
 		{"web.apps.test", terminated}, // An Ingress for the exact name wins over the wildcard.
 		{"a.b.apps.test", "404"},      // The wildcard matches only one label.
 		{"ciphers.test", terminated},
-		{"near.test", "passed"}, {"far.test", "failed"}, {"auth.test", "503"},
+		{"near.test", "passed"}, // The client, 127.0.0.2, is on the allow-list.
+		{"far.test", "failed"},  // It is on the deny-list.
+		{"auth.test", "503"},
 	} {
 		g.awaitText(c.want, g.newRequester(c.serverName, ""))
 	}
+	// awaitOutput runs headgate with the arguments after the first, until it prints the first argument.
 	g.awaitOutput("TLS is passed through", "explain", "https://any.apps.test/")
 	g.awaitOutput("ClientRefused", "explain", "https://far.test/", "--client", "127.0.0.2")
-	g.awaitOutput("the gateway cannot see requests", "status")
+	g.awaitOutput("the gateway cannot see requests", "status") // the reason why auth.test fails closed
 	// Passthrough must also work with TLS 1.2.
 	tls12Conn, err := tls.Dial("tcp", g.HTTPS, &tls.Config{
 		ServerName: "any.apps.test", InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12,

@@ -49,8 +49,9 @@ const (
 	customAccessLog = "/var/log/headgate/own.log"
 )
 
-// allFeaturesConfig is the format string for headgate.yaml. Its arguments are the host's address, the CA's URL and the host's priority.
-// The failure detection timeouts are long, so that a busy machine does not cause a failover.
+// allFeaturesConfig is the format string for headgate.yaml. Its arguments are the host's address, the CA's URL and the host's priority. The
+// failure detection timeouts are long, so that a busy machine does not cause a failover. "from: all" makes every healthy host announce the
+// routed addresses.
 const allFeaturesConfig = `kubeconfig: ` + kubeconfigFile + `
 publish: {addresses: [` + sharedAddress + `]}
 gossip: {members: [10.77.0.41, 10.77.0.42]}
@@ -189,20 +190,21 @@ type site struct {
 func newSite(t *testing.T) *site {
 	s := &site{test: t, lab: currentLab()}
 	s.lab.indexRepository(t) // prepares the local apt repository
-	// The hosts are 10.77.0.41 and 10.77.0.42.
+	// The hosts are 10.77.0.41 and 10.77.0.42. The first gets a separate disk for its state folder, which a test can fill.
 	s.first = newHost(t, s.lab, "edge21", 41, mountStateDisk)
 	s.second = newHost(t, s.lab, "edge22", 42)
 	for _, address := range []string{providerAddress, bannedAddress} {
 		addAddress(t, address)
 	}
-	// Start BIRD as the hosts' BGP router. The test's packets for the two routed addresses go through it.
+	// Start BIRD as the hosts' BGP router. The test's packets for the two routed addresses go through it. The pair is created only because
+	// startRouter is one of its methods.
 	s.router = (&pair{hosts: s.hosts()}).startRouter(t, viplab.BIRD, routerAddress, routedAddress, routedBalancerAddress)
 
 	// Pebble is an ACME CA for tests. Its DNS server resolves every name to sharedAddress, so that challenges reach the hosts.
 	pebble.DisableDelays()
 	nameServer := net.JoinHostPort(serverAddress, "53") // serverAddress is the test process's address on the hosts' network
 	pebble.ServeNames(t, nameServer, sharedAddress)
-	const noShortLivedProfile = 0
+	const noShortLivedProfile = 0 // any other value would be the lifetime of an additional, short-lived kind of certificate
 	ca := pebble.New(nameServer, noShortLivedProfile)
 	s.caURL, s.caPEM = ca.Serve(t, listen(t, serverAddress+":0"))
 	s.roots = ca.Roots
@@ -315,7 +317,7 @@ func (l *trackingListener) closeConnectionsFrom(h *host) {
 	}
 }
 
-// install puts the package and the configuration on a host. The host still needs grantAccess and installLocalFiles.
+// install puts the working tree's package and the configuration on a host. The host still needs grantAccess and installLocalFiles.
 func (s *site) install(t *testing.T, h *host) {
 	t.Helper()
 	h.apt(t, "install headgate="+newVersion)

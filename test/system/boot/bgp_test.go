@@ -29,8 +29,8 @@ const (
 	metalLBAddress     = "198.51.100.17" // the LoadBalancer Service in metalLBObjects
 )
 
-// bgpSettings is appended to headgate.yaml. The peer "tor" is the test's router. The timeouts are long, so that a busy machine does not
-// make a host look dead.
+// bgpSettings is appended to headgate.yaml. The peer "tor" is the test's router. "from: all" makes every healthy host announce the
+// addresses. The timeouts are long, so that a busy machine does not make a host look dead.
 const bgpSettings = `bgp:
   asn: 64512
   peers:
@@ -49,8 +49,8 @@ const bgpSettings = `bgp:
 // to the working tree, switches them to BGP, and then tests restarts, reloads and failures. Clients connect through a router
 // throughout.
 //
-// A pair holds the two hosts, which run systemd. They serve three VIPs: sharedAddress for the Ingresses, balancerAddress for a
-// LoadBalancer Service, and gatewayAddress for a Gateway. assertNoLossDuring runs a function under load, and no request may fail.
+// The two hosts, the "pair", serve three VIPs: sharedAddress for the Ingresses, balancerAddress for a LoadBalancer Service, and
+// gatewayAddress for a Gateway.
 func TestBGP(t *testing.T) {
 	skipUnlessVariants(t, "the tests of test/system/bgp") // This slow test runs only with the flag -variants.
 	if *release == "0.1" || (*release == "0.2" && !kernelAtLeast(t, 6, 5)) {
@@ -64,6 +64,7 @@ func TestBGP(t *testing.T) {
 	// The hosts get the addresses 10.77.0.37 and 10.77.0.38.
 	p := &pair{lab: l, pod: startBackend(t), hosts: [2]*host{newHost(t, l, "edge17", 37), newHost(t, l, "edge18", 38)}}
 	startUDPEcho(t) // the backend of the LoadBalancer Service's UDP port
+	// Start BIRD on routerAddress, and send the test's packets for the three VIPs through it.
 	router := p.startRouter(t, viplab.BIRD, routerAddress, sharedAddress, balancerAddress, gatewayAddress)
 	p.configure(t, oldVersion) // installs the earlier release
 	runStages(t, []stage{
@@ -170,6 +171,7 @@ func (p *pair) testBGPOnOneHost(t *testing.T, router *viplab.Router) {
 	p.router = router // from now on, the pair's helpers expect BGP
 	p.awaitAnnouncedBy(t, newer)
 	p.awaitPoolServedBy(t, newer)
+	// assertNoLossDuring sends requests to the address while the function runs, and none of them may fail.
 	assertNoLossDuring(t, sharedAddress, "a restart of the older host's VIP process", func() {
 		older.mustRun(t, "systemctl restart headgate-vip")
 		eventually(t, bootTimeout, "the older host has the VIP", func() bool { return older.hasVIP(t) })
@@ -208,8 +210,9 @@ func (p *pair) testUnitRestarts(t *testing.T) {
 	})
 }
 
-// testConnectionsSurviveRehash opens connections of each protocol to the first host, and then makes the router send their packets to the
-// second host. The connections must keep working, because the second host forwards the packets to the first.
+// testConnectionsSurviveRehash opens connections of each protocol to the first host. It then changes the router's next hops, so that the
+// router rehashes the connections and sends their packets to the second host. The connections must keep working, because the second host
+// forwards the packets to the first.
 func (p *pair) testConnectionsSurviveRehash(t *testing.T) {
 	first, second := p.hosts[0], p.hosts[1]
 	probes := map[string]func() error{}
@@ -310,14 +313,15 @@ func (p *pair) testBGPReload(t *testing.T) {
 		if out := h.mustFail(t, "headgate reload"); !strings.Contains(out, "bgp.peers[0]") {
 			t.Errorf("a peer without an ASN: %s", out)
 		}
-		// This change needs a restart, so the reload must not apply it. Both commands must ask for the restart. The "!" means that `headgate bgp
-		// status` must also exit with an error.
+		// With "from: owner", only one host would announce each VIP. That change needs a restart, so the reload must not apply it. Both commands
+		// must ask for the restart. The "!" means that `headgate bgp status` must also exit with an error.
 		edit("from: all", "from: owner")
 		h.awaitOutput(t, "headgate reload || true", "restart headgate-vip")
 		h.awaitOutput(t, "! headgate bgp status", "restart headgate-vip")
 		p.awaitAnnouncedBy(t, p.hosts[:]...)
 
-		edit("", "") // restores the original configuration; the process has not applied the last edit, so no reload is needed
+		// An empty replacement restores the original file. It needs no reload, because the last edit was never applied.
+		edit("", "")
 		p.awaitAllAnnounce(t)
 		// With a wrong password, the first host loses its session, and only the second host announces the VIPs.
 		if out := h.mustRun(t, "echo other >/etc/headgate/bgp.password && headgate reload"); !strings.Contains(out, "bgp.peers[0].passwordFile") {

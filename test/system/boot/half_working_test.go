@@ -23,16 +23,12 @@ import (
 //
 // "The VIP" in this file is sharedAddress, which one host at a time holds and announces with ARP. Every healthy host also announces two
 // addresses with BGP: routedAddress for the Ingresses, and routedBalancerAddress for a LoadBalancer Service.
-//
-// The site s has the two hosts, s.first and s.second. s.startProbes starts the clients, each of which keeps checking one feature. Their
-// method stopAndCheck enforces the limit of 15 s. awaitOutput repeats a command until it succeeds and prints the given text, so with "" it
-// waits only for success.
 func TestAHalfWorkingHostGivesWay(t *testing.T) {
 	skipUnlessVariants(t, "TestStaleHostGivesWay in test/system/group") // This slow variant of that test needs the flag -variants.
 	if runInOwnProcess(t) {                                             // true in the parent, after a child process has run the test
 		return
 	}
-	s := newSite(t)
+	s := newSite(t) // the two hosts, s.first and s.second, and the servers that they depend on
 	runStages(t, []stage{
 		{"start", s.installAndStart},
 		{"no difference at rest", s.testHealthyHostsAgree},
@@ -87,6 +83,7 @@ func (s *site) awaitNoDifference(t *testing.T) {
 	}
 	s.second.mustRun(t, "rm /etc/headgate/plugins/marker.lua")
 	for _, h := range s.hosts() {
+		// awaitOutput repeats the command until it succeeds and prints the text.
 		h.awaitOutput(t, "headgate status", "compared with 1 other host: no difference")
 	}
 }
@@ -129,7 +126,7 @@ func (h *host) awaitFailingStatus(t *testing.T, words ...string) {
 func (s *site) awaitHealthyPair(t *testing.T) {
 	t.Helper()
 	for _, h := range s.hosts() {
-		h.awaitOutput(t, "headgate status", "")
+		h.awaitOutput(t, "headgate status", "") // any output will do, but the command must succeed
 	}
 	s.awaitAddressesAt(t, s.first, s.second)
 }
@@ -168,7 +165,7 @@ func (s *site) testRevokedToken(t *testing.T) {
 	product.Must(t, err)
 	client, err := kubernetes.NewForConfig(config)
 	product.Must(t, err)
-	clients := s.startProbes(t)
+	clients := s.startProbes(t)               // starts one client for each feature, which keeps sending requests
 	s.cluster.Delete(t, tokenSecret(s.first)) // the token is bound to this Secret
 	pollUntilOK(t, func() error {             // the API server remembers a valid token for ten seconds
 		if _, err := client.Discovery().ServerVersion(); !apierrors.IsUnauthorized(err) {
@@ -179,7 +176,7 @@ func (s *site) testRevokedToken(t *testing.T) {
 	s.apiServer.closeConnectionsFrom(s.first) // otherwise open watches would keep working for some minutes
 	faultTime := newTimestamp()
 	s.movePod(t)
-	s.expectHandover(t, clients, faultTime, "the source cannot be read")
+	s.expectHandover(t, clients, faultTime, "the source cannot be read") // the source is the API server
 }
 
 // testRebootWhileStale reboots the first host while its token is still revoked. The host restores its saved state, which has the pod's
@@ -190,7 +187,7 @@ func (s *site) testRebootWhileStale(t *testing.T) {
 	s.first.reboot(t, s.lab)
 	// The first host must still have its ACME certificate, and must agree with the second host about everything else that they compare.
 	s.first.awaitOutput(t, "headgate certificates", "ACME, valid")
-	s.awaitNoStateDifference(t)
+	s.awaitNoDifferenceWhileStale(t)
 	s.expectHandover(t, clients, faultTime, "last known good state")
 
 	s.grantAccess(t, s.first)
@@ -198,9 +195,9 @@ func (s *site) testRebootWhileStale(t *testing.T) {
 	s.awaitHealthyPair(t)
 }
 
-// awaitNoStateDifference does the same job as awaitNoDifference, but also works while the first host has not read the cluster since it
-// booted. Its marker is a changed setting instead of a plugin file, and it checks only the second host's report.
-func (s *site) awaitNoStateDifference(t *testing.T) {
+// awaitNoDifferenceWhileStale does the same job as awaitNoDifference, for a first host that has not read the cluster since it booted. Its
+// marker is a changed setting instead of a plugin file, and it checks only the second host's report.
+func (s *site) awaitNoDifferenceWhileStale(t *testing.T) {
 	t.Helper()
 	settings := s.second.read(t, configFile)
 	s.second.write(t, configFile, settings+"lossGuard: {share: 60}\n")
@@ -228,7 +225,7 @@ func (s *site) testConfigTypoAndMissingLog(t *testing.T) {
 	s.first.reboot(t, s.lab)
 	s.first.awaitFailingStatus(t, "acessLog")
 	s.awaitAddressesAt(t, s.first, s.second) // both announce the routes, and the first host holds the VIP
-	clients.stopAndCheck(t, faultTime)
+	clients.stopAndCheck(t, faultTime)       // no request may have failed later than 15 s after the fault
 	s.awaitServed(t, ingressProbes(s.first.address))
 	s.first.mustFail(t, "headgate check")
 
@@ -288,7 +285,7 @@ func (s *site) testReplacementWithMissingFiles(t *testing.T) {
 		}
 		return nil
 	})
-	s.expectHandover(t, clients, faultTime, "lacks")
+	s.expectHandover(t, clients, faultTime, "lacks") // the status says "this host lacks the ..." for a missing file
 }
 
 // testRestoreFromOtherHost supplies the missing files by restoring a backup of the second host.

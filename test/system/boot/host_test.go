@@ -170,9 +170,12 @@ func (h *host) boot(t *testing.T, l lab) {
 		t.Fatal(err)
 	}
 	defer func() { _ = console.Close() }() // nspawn has its own copy of the descriptor
-	// The script moves itself into the host's cgroups, and then executes systemd-nspawn.
-	// Its arguments are an unused "-" ($1), the number of cgroups ($2), the paths of these cgroups, and then the command. "${@:3:$2}" selects
-	// the paths, and shift removes all arguments before the command. "bash" below only fills $0.
+	// The script moves itself into the host's cgroups, and then executes systemd-nspawn. With two cgroups, it gets these arguments:
+	//
+	//	$0    $1          $2  $3 and $4    $5 and the rest
+	//	bash  - (unused)  2   the cgroups  the nspawn command
+	//
+	// "${@:3:$2}" selects the cgroups, and shift removes all arguments before the command.
 	joinCgroups := `for c in "${@:3:$2}"; do echo $$ > "$c/cgroup.procs"; done; shift $(($2 + 2)); exec "$@"`
 	arguments := append([]string{"-c", joinCgroups, "bash", "-", strconv.Itoa(len(h.cgroups))}, h.cgroups...)
 	arguments = append(arguments, "systemd-nspawn", "--quiet", "-D", h.root, "-M", h.name, "--boot", "--register=no", "--keep-unit",
@@ -207,8 +210,8 @@ func (h *host) awaitBoot(t *testing.T) {
 		}
 		return nil
 	})
-	// If headgate is not installed, a timeout can only be a problem of the test machine, and SetupTimedOut ends the test as such. Otherwise
-	// headgate's units may have blocked the boot, which is a real failure.
+	// If headgate is not installed yet, it cannot have caused the timeout. SetupTimedOut then ends the test, and blames the test machine.
+	// Otherwise, headgate's units may have blocked the boot, which is a real failure.
 	_, statErr := os.Stat(h.path("/usr/bin/headgate"))
 	isInstalled := statErr == nil
 	if err != nil && !isInstalled {

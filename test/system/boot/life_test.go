@@ -22,8 +22,8 @@ import (
 // The package has four systemd units: headgate (the daemon, which reads the cluster), headgate-proxy (nginx), headgate-stream (the stream
 // process, which serves TLS passthrough) and headgate-vip (which manages virtual IP addresses and routes).
 //
-// The host is a Debian system in a systemd-nspawn container. mustRun and mustFail run a shell command on it, require success or failure,
-// and return the output. assertNoLossDuring sends requests to the host while an action runs, and checks that none of them fails.
+// The host is a Debian system in a systemd-nspawn container. Its methods mustRun and mustFail run a shell command there, and return the
+// output.
 type hostLifecycle struct {
 	*host
 	lab        lab // the test's working folder, which holds the apt repository that the host installs from
@@ -75,7 +75,7 @@ func TestTheLifeOfAHost(t *testing.T) {
 	})
 }
 
-// testInstall checks that installing the package starts no unit and opens no port.
+// testInstall installs the package of the working tree (newVersion). That must start no unit and open no port.
 func (l *hostLifecycle) testInstall(t *testing.T) {
 	l.apt(t, "install headgate="+newVersion)
 	if failed := strings.TrimSpace(l.mustRun(t, "systemctl --failed --no-legend --plain")); failed != "" {
@@ -148,6 +148,7 @@ func (l *hostLifecycle) testLargeBodiesGoToDisk(t *testing.T) {
 	if strings.Count(found, "/var/lib/headgate/bodies/cache") != len(nginxconf.CacheFolders()) {
 		t.Errorf("not all folders of the cache are on the disk, and only for the proxy's user:\n%s", found)
 	}
+	// The proxy logs this warning if it cannot write to the disk, and has to keep the bodies in memory.
 	if log := l.mustRun(t, "journalctl -u headgate-proxy -o cat --no-pager"); strings.Contains(log, "bodies take memory") {
 		t.Errorf("the proxy's unit cannot write to the disk:\n%s", log)
 	}
@@ -162,7 +163,7 @@ func (l *hostLifecycle) testDoctor(t *testing.T) {
 		// open files.
 		causedByTestSetup := strings.HasPrefix(line, "warn  dns ") || strings.Contains(line, "the token expires") ||
 			strings.HasPrefix(line, "warn  limits ")
-		causedByDebian12 := strings.Contains(line, "nginx 1.22.1 delays HTTP/2 response headers")
+		causedByDebian12 := strings.Contains(line, "nginx 1.22.1 delays HTTP/2 response headers") // a flaw of Debian 12's nginx
 		if strings.HasPrefix(line, "warn") && !causedByTestSetup && !causedByDebian12 {
 			t.Errorf("doctor has a warning for a healthy host:\n%s", out)
 			break
@@ -213,6 +214,7 @@ func (l *hostLifecycle) testHardening(t *testing.T) {
 // testReloadOfInvalidConfig checks that the reload fails and logs the invalid key, while the host keeps serving.
 func (l *hostLifecycle) testReloadOfInvalidConfig(t *testing.T) {
 	validConfig := l.read(t, "/etc/headgate/headgate.yaml")
+	// assertNoLossDuring sends requests to the host while the function runs, and none of them may fail.
 	assertNoLossDuring(t, l.address, "the reload of a bad configuration", func() {
 		l.write(t, "/etc/headgate/headgate.yaml", validConfig+"\nmaxBodySize: plenty\n")
 		l.mustFail(t, "systemctl reload headgate")
@@ -322,13 +324,14 @@ func (l *hostLifecycle) testDowngradeAndUpgrade(t *testing.T) {
 	assertConfigUnchanged := l.expectConfigUnchanged(t)
 	defer assertConfigUnchanged()
 	for _, step := range []struct{ version, options string }{
-		{oldVersion, "--allow-downgrades -o Dpkg::Options::=--force-confold"}, // headgate.yaml is a conffile in the old package
+		// The old package declares headgate.yaml as a conffile, so dpkg must be told to keep the edited file.
+		{oldVersion, "--allow-downgrades -o Dpkg::Options::=--force-confold"},
 		{newVersion, ""},
 	} {
 		// Give nginx's temporary folders the wrong owner, as `nginx -t` does when root runs it.
 		// The large upload below checks that nginx can write to them again after the installation.
 		l.mustRun(t, breakTempFolderOwner)
-		// Release 0.1 did not run headgate-vip on a host without VIPs. So each installation starts with that unit stopped, as it would there.
+		// On a host without VIPs, release 0.1 leaves headgate-vip stopped. Start each installation from that state.
 		l.mustRun(t, "systemctl stop headgate-vip")
 		assertNoLossDuring(t, l.address, "install of "+step.version, func() {
 			proxy, stream := l.mainPID(t, "headgate-proxy"), l.mainPID(t, "headgate-stream")
@@ -377,6 +380,7 @@ func (l lab) addNewerVersion(t *testing.T, name string) {
 // testNeedrestart runs Debian's needrestart, which restarts services that use outdated files. It must leave headgate's nginx alone.
 func (l *hostLifecycle) testNeedrestart(t *testing.T) {
 	proxy := l.mainPID(t, "headgate-proxy")
+	// touch makes nginx's binary look as if it had been updated. "-r a" restarts the affected services without asking.
 	assertNoLossDuring(t, l.address, "needrestart -r a", func() { l.mustRun(t, "touch /usr/sbin/nginx; needrestart -r a -q; true") })
 	if now := l.mainPID(t, "headgate-proxy"); now != proxy {
 		t.Errorf("needrestart restarted nginx")
@@ -401,6 +405,7 @@ func (l *hostLifecycle) testRebootWithInvalidConfig(t *testing.T) {
 	l.mustFail(t, "headgate check")
 	l.awaitPassthrough(t)
 	for _, unit := range []string{"headgate", "headgate-proxy", "headgate-vip"} {
+		// The error message says that "plenty" is not a size.
 		if log := l.mustRun(t, "journalctl --boot -p err -u "+unit+" -o cat --no-pager"); strings.Count(log, "is not a size") != 1 {
 			t.Errorf("%s does not say once what is wrong:\n%s", unit, log)
 		}
@@ -416,8 +421,8 @@ func (l *hostLifecycle) testRebootWithInvalidConfig(t *testing.T) {
 	l.awaitReady(t)
 }
 
-// testMissingLogFile adds a custom nginx configuration that names a missing log file and denies a client.
-// Both a reload and a restart of the proxy must create the log file, so that the deny rule stays in effect.
+// testMissingLogFile adds a custom nginx configuration that denies a client, and names a log file that does not exist. nginx would reject
+// the whole configuration, including the deny rule, if it could not open that log. So both a reload and a restart must create the log file.
 func (l *hostLifecycle) testMissingLogFile(t *testing.T) {
 	const directivesFile = "/etc/headgate/nginx/server/own.conf"
 	const checkProxyCanWriteLog = "setpriv --reuid=headgate-proxy --regid=headgate-proxy --init-groups test -w /var/log/headgate/own.log"

@@ -23,7 +23,7 @@ type pair struct {
 	hosts [2]*host
 
 	initialKernelState [2]string      // each host's kernel settings before the installation
-	gatewayRoots       *x509.CertPool // verifies the Gateway's certificate; nil until a stage has added the address pool and the Gateway
+	gatewayRoots       *x509.CertPool // verifies the Gateway's certificate; nil until the test has added the Gateway
 	router             *viplab.Router // nil unless the hosts announce their addresses over BGP
 }
 
@@ -37,8 +37,8 @@ func TestTwoHostsShareAnAddress(t *testing.T) {
 	l := currentLab()
 	l.indexRepository(t) // prepares the local apt repository
 	p := &pair{lab: l, pod: startBackend(t), hosts: [2]*host{newHost(t, l, "edge2", 22), newHost(t, l, "edge3", 23)}}
-	startUDPEcho(t) // the backend of the LoadBalancer Service's UDP port
-	p.configure(t, newVersion)
+	startUDPEcho(t)            // the backend of the LoadBalancer Service's UDP port
+	p.configure(t, newVersion) // installs the package of the working tree
 	runStages(t, []stage{
 		{"start", p.testStart},
 		{"stop of the VIP process", p.testVIPProcessStopped},

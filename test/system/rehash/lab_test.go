@@ -25,8 +25,8 @@ import (
 
 const waitTimeout = product.WaitTimeout
 
-// firewallRules is a stateful firewall for the edge hosts. It opens only port 7948, which the manual requires for the tunnel, and the echo
-// server's port 8443 (proxyPort).
+// firewallRules is a stateful firewall for the edge hosts. It opens only two ports. The manual requires port 7948 for the tunnel. Port 8443
+// (proxyPort) belongs to the echo server, which runs on each host in place of nginx.
 const firewallRules = `table inet filter {
 	chain input { type filter hook input priority 0; policy drop; ct state invalid drop; ct state established,related accept; iif lo accept
 		meta l4proto ipv6-icmp accept; meta l4proto { tcp, udp } th dport { 7948, 8443 } accept; }
@@ -47,7 +47,7 @@ func addressesOf(network, machine int) []netip.Addr {
 type options struct {
 	hosts, subnets int
 	family         int  // the tunnel's IP family: 0 for IPv4, 1 for IPv6
-	hostSource     bool // whether the pod sees a host's own address instead of the VIP
+	hostSource     bool // the source address of packets to the pod is the edge host's own address instead of the VIP
 }
 
 // lab is a router that spreads a client's flows over several edge hosts with ECMP. All hosts have the same VIPs. When the router's next
@@ -264,12 +264,12 @@ func (l *lab) updateMembership(ringSize int) {
 		product.Until(l, fmt.Sprintf("%s has a ring of %d hosts, and sends its copies", h.Name, ringSize), func() bool {
 			status := l.sendCommand(h, hostCommand{})
 			inSync := 0
-			for _, other := range status.Copies.Hosts { // the state of the replication to each other host
+			for _, other := range status.Copies.Hosts { // Copies describes the replication of connection tracking entries.
 				if other.InSync {
 					inSync++
 				}
 			}
-			// Prepared means that the router may send packets to this host.
+			// Prepared means that the host is ready for packets from the router, because all live hosts have it in their rings.
 			ringIsReady := status.Tunnel != nil && status.Prepared && status.Tunnel.Hosts == ringSize
 			return ringIsReady && inSync == len(l.running())-1
 		})
@@ -290,7 +290,7 @@ func (l *lab) routeTo(hosts ...*host) {
 		}
 		script = append(script, line)
 	}
-	// Tell the hosts that the router is about to rehash (Unsettle), and wait until they have adjusted their rules (Prepared).
+	// Tell the hosts that the router is about to rehash (Unsettle). A host reports Prepared again once it has adjusted its rules for that.
 	for _, h := range l.running() {
 		l.sendCommand(h, hostCommand{Unsettle: true})
 	}

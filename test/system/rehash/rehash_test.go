@@ -26,20 +26,12 @@ import (
 //   - A flow to proxyPort ends at a socket on one host. The other hosts must pass its packets to that host, through a ring of tunnels.
 //   - A flow to servicePort is forwarded to a pod. Any host can do that, once it has a copy of the connection tracking entry.
 //
-// The arguments of openFlows and dial are the protocol, the port, the number of flows per IP family, and the first client port (0: any).
-//
-// The lab consists of network namespaces: a client, the router, the edge hosts (l.edges) and a pod. Its other helpers are:
-//   - routeTo(hosts...) makes the router rehash, and send the virtual IP addresses (VIPs) to these hosts only.
-//   - verifyFlows checks that each flow still works.
-//   - host.kill() ends only the process that manages the ring. The host's kernel keeps forwarding.
-//   - updateMembership(n) tells the hosts which processes are alive, and waits until each running host has a ring of n hosts.
-//   - ringPackets(name) sums a packet counter over the hosts. A packet is "searched" if it travels around the ring to find its connection,
-//     and "forwarded" if it is sent to a host that is already known to have the connection.
-//   - sendCommand with an empty command returns a host's status.
+// The lab consists of network namespaces: a client, the router, the edge hosts (l.edges) and a pod.
 
 var groupSize = flag.Int("hosts", 3, "how many hosts share one subnet in TestConnectionsSurvive")
 
-// openAllKinds opens TCP and UDP flows to both proxyPort and servicePort.
+// openAllKinds opens TCP and UDP flows to both proxyPort and servicePort. It opens perFamily flows of each kind over IPv4, and as many over
+// IPv6. The last argument of openFlows is the first client port, where 0 means any port.
 func (l *lab) openAllKinds(perFamily int) (flows []*flow) {
 	for _, network := range []string{"tcp", "udp"} {
 		flows = slices.Concat(flows, l.openFlows(network, proxyPort, perFamily, 0), l.openFlows(network, servicePort, perFamily, 0))
@@ -58,8 +50,8 @@ func (l *lab) awaitCopies(flows []*flow) {
 	for _, h := range l.running() {
 		missing := slices.Clone(flows)
 		for {
-			// hasCopy is keyed by the client's address and port, and by whether the flow is UDP. A copy counts once it is open and assured.
-			// countTracked only serves to visit each entry, so its result is not used.
+			// Visit each of the host's entries with countTracked, and note which flows it has. A key consists of the client's address and whether
+			// the flow is UDP, as in "10.0.10.2:40000 true". An entry counts once the kernel has marked it as assured.
 			hasCopy := map[string]bool{}
 			l.countTracked(h, func(f conntrack.Flow) bool {
 				hasCopy[fmt.Sprint(f.Client, f.Protocol == unix.IPPROTO_UDP)] = f.IsOpen() && f.Assured
@@ -78,13 +70,13 @@ func (l *lab) awaitCopies(flows []*flow) {
 	}
 }
 
-// Hosts join, drain, restart and die. Only the flows that ended at a process of the dead host may break, and TCP must then get a reset.
+// Hosts join, drain, restart and die. Only the flows whose socket was on the dead host may break, and TCP must then get a reset.
 func TestConnectionsSurvive(t *testing.T) {
 	const ipv6 = 1 // the default family, 0, is IPv4
 	for name, opts := range map[string]options{
 		"two subnets":       {hosts: 4, subnets: 2},
 		"a tunnel of IPv6":  {hosts: 3, subnets: 2, family: ipv6},
-		"pods see the host": {hosts: 3, subnets: 2, hostSource: true},
+		"pods see the host": {hosts: 3, subnets: 2, hostSource: true}, // packets to the pod come from a host's own address, not from the VIP
 		"one subnet":        {hosts: *groupSize, subnets: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -92,23 +84,23 @@ func TestConnectionsSurvive(t *testing.T) {
 			l := newLab(t, opts)
 			first, restarting, last := l.edges[0], l.edges[1], l.edges[opts.hosts-1]
 			l.start(l.edges[:opts.hosts-1]...)
-			l.routeTo(l.running()...)
+			l.routeTo(l.running()...) // makes the router rehash, and send the virtual IP addresses (VIPs) to these hosts only
 			flows := l.openAllKinds(5)
 			idle := l.openFlows("tcp", proxyPort, 5, 0) // these flows stay unused until after the restart
 
 			// The last host joins. Then the router drains the first host, and after it the second.
 			l.start(last)
 			l.routeTo(l.edges...)
-			l.verifyFlows("after a join", flows)
+			l.verifyFlows("after a join", flows) // checks that each flow still works
 			flows = append(flows, l.openAllKinds(5)...)
 			l.routeTo(l.edges[1:]...)
 			flows = append(flows, l.openAllKinds(2)...)
 			l.routeTo(l.edges[2:]...)
 			l.verifyFlows("after two drains", flows)
 
-			// The process of one host restarts.
+			// The process that manages the ring on one host restarts. Meanwhile, that host's kernel keeps forwarding, so the ring keeps its size.
 			restarting.kill()
-			l.updateMembership(opts.hosts) // the host stays in the ring, because its kernel still forwards
+			l.updateMembership(opts.hosts) // tells the hosts which processes are alive, and waits for a ring of this size
 			l.routeTo(l.running()...)
 			l.verifyFlows("while a process is stopped", flows)
 			l.start(restarting)
@@ -152,6 +144,8 @@ func TestSteadyState(t *testing.T) {
 	l.routeTo(l.edges...)
 	proxied, services := l.openFlows("tcp", proxyPort, 10, 0), l.openFlows("tcp", servicePort, 10, 0)
 	l.awaitCopies(services)
+	// ringPackets sums a counter over the hosts. "searched" counts the packets that travel around the ring to find their connection.
+	// "forwarded" counts those that go straight to the host that is known to have it.
 	packetsBetweenHosts := func() int { return l.ringPackets("searched") + l.ringPackets("forwarded") }
 	// awaitNoIncrease waits for a round of traffic during which the counter does not change.
 	// Several rounds may be needed, because on these virtual links a retransmission can change a flow's hash.
@@ -228,9 +222,9 @@ func TestReusedPorts(t *testing.T) {
 	}
 }
 
-// After a rehash, a host's rules cannot tell a socket with an unfinished handshake from an old socket in TIME_WAIT. So the host sends the
-// packets of its own handshakes around the ring. The other hosts must pass those packets on, even if they have the same client port in
-// TIME_WAIT. Otherwise, the handshake would never finish.
+// The third host has unfinished handshakes when the router rehashes. Its rules cannot tell those sockets from old ones in TIME_WAIT, so it
+// sends their packets around the ring. The other two hosts have old sockets with the same client ports in TIME_WAIT. They must pass the
+// packets on anyway, so that the packets return to the third host and the handshakes finish.
 func TestHandshakesDuringARehash(t *testing.T) {
 	t.Parallel()
 	const port = 20000
@@ -245,7 +239,7 @@ func TestHandshakesDuringARehash(t *testing.T) {
 	// Keep the handshakes unfinished during the rehash, by dropping the client's ACKs.
 	l.shell(l.client, fmt.Sprintf(
 		"nft 'table inet slow { chain out { type filter hook output priority 0; tcp dport %d tcp flags != syn drop; }; }'", proxyPort))
-	// Connect from all six client ports.
+	// Connect from all six client ports: three flows over IPv4, and three over IPv6.
 	flows := l.dial("tcp", proxyPort, 3, port)
 	l.routeTo(l.edges[2]) // the next hop stays the same, but the hosts are told to expect a rehash
 	l.shell(l.client, "nft delete table inet slow")
@@ -274,19 +268,19 @@ func TestTunnelAcceptsOnlyMembers(t *testing.T) {
 	target, member := l.edges[0], l.edges[1]
 	// Give the target a second address, which is not its address for the tunnel. 10.0.0.77 is in the hosts' subnet, so the member's packets to
 	// it have the member's usual source address.
-	secondVIP := addressesOf(0, 77)[0]
-	l.shell(target.Namespace, fmt.Sprintf("ip address add %s/32 dev lo", secondVIP))
+	secondAddress := addressesOf(0, 77)[0]
+	l.shell(target.Namespace, fmt.Sprintf("ip address add %s/32 dev lo", secondAddress))
 	refusedBefore := l.ringPackets("refused") // probes that arrived before their sender was known
 	for i, from := range []struct {
 		*netns.Namespace
 		port int
 		to   netip.Addr
 	}{
-		// The tunnel listens on flowPort at the host's own address, and accepts only a member's privileged source ports, below 1024. Each case
-		// breaks one of these three conditions.
+		// The tunnel listens on the UDP port flowPort. It accepts a packet only from a member, from a source port below 1024, and to the host's
+		// own address. Each case breaks one of these conditions, in that order.
 		{Namespace: l.client, port: 1000, to: target.Own},
 		{Namespace: member.Namespace, port: 40000, to: target.Own},
-		{Namespace: member.Namespace, port: 1000, to: secondVIP},
+		{Namespace: member.Namespace, port: 1000, to: secondAddress},
 	} {
 		l.must(from.Do(func() error {
 			conn, err := net.DialUDP("udp", &net.UDPAddr{Port: from.port}, net.UDPAddrFromAddrPort(netip.AddrPortFrom(from.to, flowPort)))
@@ -299,8 +293,9 @@ func TestTunnelAcceptsOnlyMembers(t *testing.T) {
 		product.Until(t, "the packet is refused", func() bool { return l.ringPackets("refused") == refusedBefore+i+1 })
 	}
 
-	// A Service's source ranges must also apply to packets from the tunnel. Delete the member's own Service rules, so that the member passes
-	// the packet on to the target. The Service on guardedPort admits no client, and target.Shared[0] is the IPv4 VIP.
+	// A Service's source ranges must also apply to packets from the tunnel. The Service on guardedPort admits no client. Send it a datagram
+	// through the member, at the IPv4 VIP (Shared[0]). Delete the member's own Service rules first, so that it passes the datagram on to the
+	// target, which must deny it.
 	l.shell(member.Namespace, "nft delete table ip headgate_services")
 	l.routeTo(member)
 	l.must(l.client.Do(func() error {
@@ -375,7 +370,7 @@ func TestDroppedFragmentsAreReported(t *testing.T) {
 	l.start(l.edges...)
 	awaitLost := func(want ...string) {
 		product.Until(t, fmt.Sprint("the full-size packets of these hosts are lost: ", want), func() bool {
-			s := l.sendCommand(l.edges[0], hostCommand{}).Tunnel
+			s := l.sendCommand(l.edges[0], hostCommand{}).Tunnel // an empty command only returns the host's status
 			return s.Hosts == 2 && slices.Equal(s.FullSizeLost, want)
 		})
 	}

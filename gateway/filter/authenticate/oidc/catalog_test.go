@@ -20,9 +20,6 @@ import (
 
 // headgate has a catalog of known OpenID providers. It recognizes a provider by its URLs, and derives the login settings (oidc.Flow) from
 // the catalog's entry. Each entry also has a recipe, which is the manual's example policy for that provider.
-//
-// A session without a refresh token is verified by a "recheck": after recheckAfter, the next page load silently redirects the browser to
-// the provider. Other requests pass until recheckDeadline.
 
 // discovery holds what a provider publishes in its discovery document. A URL that begins with a slash is on the host of the issuer.
 type discovery struct {
@@ -32,7 +29,7 @@ type discovery struct {
 
 type providerCase struct {
 	discovery discovery
-	// want is the expected result. The test fills in ProviderName, and the default of RecheckAfterSeconds.
+	// want holds the expected login settings. The test fills in ProviderName, and sets RecheckAfterSeconds to 300 if it is 0.
 	want oidc.Flow
 }
 
@@ -44,9 +41,10 @@ const (
 
 // providerCases has a case for each known OpenID provider in package catalog, written from the provider's documentation or source code.
 func providerCases() map[string]providerCase {
-	// offlineFlow gets a refresh token through the scope offline_access. If the provider rejects Scopes, headgate tries FallbackScopes.
+	// offlineFlow gets a refresh token through the scope offline_access. If the provider rejects Scopes, headgate tries each of
+	// FallbackScopes.
 	offlineFlow := oidc.Flow{Scopes: basicScopes + offline, FallbackScopes: []string{basicScopes}, ExpectsRefresh: true}
-	allFallbacks := []string{groupsScopes, basicScopes + offline, basicScopes}
+	allFallbacks := []string{groupsScopes, basicScopes + offline, basicScopes} // without offline_access, without groups, and without both
 	const realm = "/realms/REALM/protocol/openid-connect"
 	const tenant = "/TENANT-ID/oauth2/v2.0"
 	const pool = "https://shop.auth.eu-west-1.amazoncognito.com"
@@ -67,6 +65,7 @@ func providerCases() map[string]providerCase {
 		"authelia": {
 			discovery{"/api/oidc/authorization", "/api/oidc/token", "/jwks.json", "", true},
 			oidc.Flow{
+				// Without a refresh token, headgate rechecks a session after RecheckAfterSeconds, by silently redirecting the browser to the provider.
 				Scopes: groupsScopes + offline, FallbackScopes: allFallbacks, ExpectsRefresh: true, RecheckAfterSeconds: 3600,
 				Logout: &oidc.Logout{URL: "https://auth.example.com/logout", ReturnParameter: "rd"},
 			},
@@ -201,7 +200,8 @@ func TestSimilarProvidersAreGeneric(t *testing.T) {
 	}
 }
 
-// Each case adds fields to a provider's example policy. want is a part of the JSON of the resulting login flow.
+// Each case adds fields to a provider's example policy. want is a part of the JSON of the resulting login flow. Some parts end with the
+// name of the next field, such as "recheckAfter", to show that no optional field lies in between.
 func TestFieldsOverrideTheCatalog(t *testing.T) {
 	for _, c := range []struct{ provider, fields, want string }{
 		{"zitadel", "scopes: [email, groups]", `"scopes":"openid email groups offline_access","fallbackScopes":["openid email groups"],`},
@@ -211,9 +211,12 @@ func TestFieldsOverrideTheCatalog(t *testing.T) {
 		{"keycloak", "provider: generic", `"scopes":"openid email profile offline_access",`},
 		{"keycloak", "provider: dex, scopes: []", `"scopes":"openid","recheckAfter":3600,`},
 		{"dex", "offlineAccess: true", `"scopes":"openid email profile groups offline_access",`},
+		// A recheck silently redirects the browser to the provider, to verify a session without a refresh token. It happens at the first page
+		// load after recheckAfter. Other requests pass until recheckDeadline. An earlier deadline also lowers recheckAfter.
 		{"dex", "recheckAfter: 2m, recheckDeadline: 1h", `"recheckAfter":120,"recheckDeadline":3600,`},
 		{"dex", "recheckDeadline: 10m", `"recheckAfter":600,"recheckDeadline":600,`},
 		{"google", "offlineAccess: false", `"scopes":"openid email profile","loginHint":"sub","recheckAfter"`},
+		// The empty value removes Google's default parameter prompt=consent. A recheck gets only the policy's own parameters.
 		{"google", `parameters: {prompt: "", login_hint: "a b"}`,
 			`"parameters":"access_type=offline&login_hint=a+b","recheckParameters":"login_hint=a+b","expectsRefresh"`},
 		{"cognito", "logoutURL: 'https://id.test/bye'", `"logout":{"url":"https://id.test/bye"}`},
@@ -270,8 +273,8 @@ func TestAPublicProviderWithoutAllowGetsAWarning(t *testing.T) {
 		{provider: "google", policies: []string{"shop/earlier", "shop/p"}, allowIn: "shop/earlier", warns: true},
 		{provider: "keycloak", policies: []string{"shop/p"}},
 	} {
-		// Describe a route that references the policies. Mentions lists their names, and Filters holds the filters that they add. Despite its
-		// name, the package claim describes routes, and is unrelated to the claims of OIDC.
+		// Describe the route. claim.Attached holds the names of its policies (Mentions), and the filters that they add. The package claim has
+		// nothing to do with the claims of OIDC.
 		attached := &claim.Attached{Mentions: c.policies}
 		if c.allowIn != "" {
 			attached.Filters = []model.Filter{allow.Filter{List: []allow.Entry{{Origin: filter.Origin{Policy: c.allowIn}}}}}
