@@ -56,8 +56,7 @@ func newTestProxyCheck(f *fakeProxy, cause stallCause) *proxyCheck {
 	}
 }
 
-// The VIP process checks nginx, so that the host gives up its virtual IPs when it cannot serve. Each case runs one such check. The four
-// values of a case are in the order of the struct's fields.
+// The VIP process checks nginx, so that the host gives up its virtual IPs when it cannot serve. Each case runs one such check.
 func TestProxyHealth(t *testing.T) {
 	for name, c := range map[string]struct {
 		proxy        fakeProxy
@@ -80,6 +79,7 @@ func TestProxyHealth(t *testing.T) {
 			fakeProxy{state: healthyProxyState(), delay: 350 * time.Millisecond}, starved,
 			speaker.Health{Ready: true, Reason: "the proxy serves a complete revision"}, 350 * time.Millisecond,
 		},
+		// The check waits for ten timeouts, but its message always names the length of one.
 		"starved too long": {
 			fakeProxy{delay: neverResponds}, starved, speaker.Health{Cause: speaker.ProxyUnresponsive, Reason: "the proxy says nothing for 100ms"},
 			time.Second,
@@ -109,7 +109,8 @@ func TestProxyHealth(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				begin := time.Now()
-				noPingOverdue := func() bool { return false } // an overdue ping would shorten the check's timeout
+				// Between two checks, the VIP process pings nginx. If such a ping were still unanswered, the check would shorten its timeout.
+				noPingOverdue := func() bool { return false }
 				got := newTestProxyCheck(&c.proxy, c.cause).checkOnce(t.Context(), noPingOverdue)
 				if got != c.want || time.Since(begin) != c.wantDuration {
 					t.Errorf("%+v after %s, want %+v after %s", got, time.Since(begin), c.want, c.wantDuration)

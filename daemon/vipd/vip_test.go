@@ -325,9 +325,8 @@ func TestStatusAndCleanupWithoutARunningProcess(t *testing.T) {
 	}
 }
 
-// Cleanup runs after the VIP process has ended, and normally removes the VIPs' addresses. It must leave them in place if no other host
-// could take them over. The process records that case in a marker file. updateMarker learns of it from the addresses' lifetime in the
-// kernel: the process uses longLifetime only in that case.
+// Cleanup runs after the VIP process has ended, and normally removes the VIPs' addresses. If no other host could take them over, it must
+// leave them in place.
 func TestCleanupKeepsVIPsThatNoOtherHostCanTake(t *testing.T) {
 	c := config.Default()
 	c.RuntimeDir = t.TempDir()
@@ -336,11 +335,13 @@ func TestCleanupKeepsVIPsThatNoOtherHostCanTake(t *testing.T) {
 		t.Fatal(err)
 	}
 	k := &kernel{keepVIPsMarkerFile: paths.KeepVIPsMarker, longLifetime: longLifetime, log: slog.New(slog.DiscardHandler)}
+	// While no other host can take over, the process gives its addresses the long lifetime in the kernel. updateMarker then creates a marker
+	// file, which tells Cleanup to keep them.
 	k.updateMarker(longLifetime)
 	if text, err := Cleanup(c, slog.New(slog.DiscardHandler)); err != nil || !strings.HasPrefix(text, "the addresses stay") {
 		t.Errorf("%q, %v", text, err)
 	}
-	k.updateMarker(2 * time.Second)
+	k.updateMarker(2 * time.Second) // the short lifetime, which removes the marker
 	if text, err := Cleanup(c, slog.New(slog.DiscardHandler)); err != nil || text != "the addresses of the VIPs are off" {
 		t.Errorf("%q, %v", text, err)
 	}
@@ -375,7 +376,8 @@ func TestHooks(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Each line has the configured argument, the word INSTANCE, the VIP, keepalived's name for the new state, and the priority.
+	// Each line has the configured argument, the word INSTANCE, the VIP, keepalived's name for the new state, and the priority. The reasons
+	// Stalled and LinkDown give the state FAULT, and Stopped gives STOP.
 	want := "first; rm|INSTANCE|web|BACKUP|100|\n" +
 		"first; rm|INSTANCE|$(id)|MASTER|150|\n" +
 		"first; rm|INSTANCE|web|FAULT|1|\n" +

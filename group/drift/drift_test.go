@@ -18,27 +18,27 @@ import (
 	"headgate/group/gossip"
 )
 
-// A Comparer detects when edge hosts drift apart. It compares the hosts every 5 s, which is the constant interval. Hosts differ briefly
-// while a change spreads. So a difference is reported only after both hosts have been unchanged for 8 s, or after one host has been
-// unchanged for a minute. That is why the tests wait for 20 s, or for 80 s if one host keeps changing.
+// A Comparer detects when edge hosts drift apart. It compares the hosts once per `interval`, which is 5 s.
+//
+// Hosts differ briefly while a change spreads, so a Comparer reports a difference only after both hosts have been unchanged for 8 s. The
+// tests wait 20 s for that. If one host keeps changing, the report comes once the other has been unchanged for a minute.
 
 // host is one of two simulated edge hosts that compare their state. It also implements the channel to the other host.
 type host struct {
 	*Comparer
 	other            *host
 	requestsReceived atomic.Int32
-	older            atomic.Bool // simulates a release that does not know the comparison
-	// down simulates a stopped daemon.
-	down atomic.Bool
+	older            atomic.Bool // simulates an older release, which cannot take part in a comparison
+	down             atomic.Bool // simulates a stopped daemon
 
 	mu      sync.Mutex
 	version string
-	state   map[string]string
-	edits   int // counts the changes; the Comparer gets it from stamp, and reads the state again whenever it has changed
+	state   map[string]string // the items to compare: a value for each name, such as "1" for "host 7"
+	edits   int               // counts the changes
 }
 
-// newPair starts two hosts with the same 1,000 items, named "host 0" to "host 999", and lets them compare their state.
-// The items stand for served hostnames, and not for edge hosts.
+// newPair starts the edge hosts a and b, and lets them compare their state. Both have the same 1,000 items. An item stands for a served
+// hostname, and is named "host 0" to "host 999".
 func newPair(t *testing.T) (a, b *host) {
 	a, b = new(host), new(host)
 	a.other, b.other = b, a
@@ -63,6 +63,7 @@ func advanceTime(d time.Duration) {
 	synctest.Wait()
 }
 
+// stamp returns a value that changes with each edit. The Comparer calls readFacts again only if the stamp has changed.
 func (h *host) stamp() any {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -158,6 +159,7 @@ func TestDifferenceIsReportedUntilResolved(t *testing.T) {
 func TestStuckHostIsReportedWhileItemKeepsChanging(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, _ := newPair(t)
+		// Host a changes every second, while b is stuck. After a minute, that must be reported.
 		for i := range 80 {
 			a.set("host 7", fmt.Sprint("edit ", i))
 			advanceTime(time.Second)

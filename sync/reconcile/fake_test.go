@@ -32,8 +32,7 @@ import (
 // endpoints need only a "push", which writes them into nginx's shared memory over a control socket (fakeControlClient).
 // The daemon also saves the pushed objects in a file, the state log, from which a restarted nginx loads them.
 
-// fakeNginx simulates nginx for the control loop. It has a configuration, whose ID is called the generation, and a shared dict that
-// receives pushes of routes and endpoints. Tests set its fields to inject faults.
+// fakeNginx simulates nginx for the control loop. Tests set its fields to inject faults.
 type fakeNginx struct {
 	mu           sync.Mutex
 	changed      chan struct{} // wakes the loop when nginx has stopped
@@ -41,6 +40,7 @@ type fakeNginx struct {
 	// external simulates an nginx that systemd runs, which Apply and Resume cannot start.
 	external bool
 
+	// A generation is the ID of one version of nginx.conf. The dict is the shared memory that receives the pushes.
 	running          bool
 	generationOnDisk string           // generation of the configuration on disk
 	files            []nginxproc.File // the files that came with the last applied nginx.conf
@@ -367,8 +367,8 @@ func (c fakeControlClient) sizeAfter(records []luastate.Record) int64 {
 //   - "big-16m", "big-256m" and "buffered" need their own profile (a set of nginx settings), and so a reload.
 //   - "tls-" needs a profile with TLS to the backend. With "tls-lost", the model lacks the TLS identity.
 //   - "regex" uses the name as a regular expression, which nginx must validate.
-//   - "cert-X" has a valid certificate, with the ID "ns/keep-X". "keep-X" refers to the same certificate after its Secret has become
-//     invalid, so nginx must keep the version that it already has.
+//   - "cert-1" has a valid certificate. "keep-1" stands for the same Ingress after its Secret has become invalid, so nginx must
+//     keep the certificate that it already has. Both therefore use the same certificate ID, "ns/keep-1".
 type fakeBuilder struct {
 	hostTLS              model.HostTLS
 	settings             model.Settings
@@ -413,8 +413,8 @@ func (b *fakeBuilder) Build(s *snapshot.Snapshot, _ time.Time) *compose.Result {
 		Model: &model.Model{Settings: b.settings, Listeners: b.listeners, HostTLS: b.hostTLS}, ExternalNames: b.externalNames,
 	}
 	for _, ingress := range s.Ingresses {
-		// Tests change a route through the Ingress's metadata.generation, which is unrelated to nginx's generation. For example, the generation 3
-		// gives the path "/xxx".
+		// The suffix of a name such as "a*3" arrives here as the Ingress's metadata.generation, and gives the route the path "/xxx". It has
+		// nothing to do with the generation of nginx.conf.
 		path := "/" + strings.Repeat("x", int(ingress.Generation))
 		route := &model.Route{
 			Match:    model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: path}},
@@ -606,6 +606,7 @@ func (e *loopTestEnv) updateAndExpect(names string, events ...string) {
 	list := strings.Fields(names)
 	e.source.setIngresses(list...)
 	e.settle()
+	// The served hosts have the names of the Ingresses, without suffixes such as "*3".
 	for i, name := range list {
 		list[i], _, _ = strings.Cut(name, "*")
 	}

@@ -26,24 +26,12 @@ import (
 
 // runScenario runs a test of the control loop with a fake nginx and simulated time.
 //
-// A test names the Ingresses of the cluster, and the events that the fake nginx must see. "reload" is a reload of nginx. "push" is an
-// update of the routes in nginx's shared memory (the dict). The daemon also writes each push to the state log on disk.
+// A test sets the Ingresses of the cluster, and then checks the events that the fake nginx has seen. "reload" is a reload of nginx. "push"
+// is an update of the routes in nginx's shared memory, which the code calls the dict. The daemon also writes each push to the state log on
+// disk.
 //
-// These are the main methods of the environment:
-//   - updateAndExpect("a b", "push") replaces all Ingresses with a and b, and expects nginx to serve both after exactly one push.
-//   - expectHostsAndEvents makes the same checks without changing the Ingresses.
-//   - startAndServe("a b") starts the loop with these Ingresses, and expects a reload and a push.
-//   - settle advances the clock until the loop has reacted.
-//   - newDaemon(name) prepares a restart of the daemon with the same nginx and files.
-//
-// Some names of Ingresses have a special meaning:
-//   - "a*9" is the Ingress "a", made 9 bytes larger.
-//   - "big-16m", "big-256m", "buffered" and "tls-…" each need a profile: a set of settings in nginx.conf.
-//   - "cert-1" has a valid certificate, and "keep-1" has the same certificate with an invalid Secret.
-//   - "regex…" uses its name as a regular expression.
-//
-// A "pass" is one iteration of the loop. The loop polls nginx every second, and retries a failed pass after at most 10 seconds. That is why
-// tests wait 1.1 s for a poll, and 11 s for a retry.
+// One iteration of the loop is called a pass. The loop polls nginx every second, and retries a failed pass after at most 10 seconds. That
+// is why tests wait 1.1 s for a poll, and 11 s for a retry.
 func runScenario(t *testing.T, f func(*testing.T, *loopTestEnv)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -62,7 +50,7 @@ func withStoppedLoop(t *testing.T, test func(context.Context, *loopTestEnv)) {
 	t.Helper()
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		env.start()
-		env.settle()
+		env.settle() // advances the clock until the loop has reacted
 		env.stop()
 		env.stop = nil
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -75,11 +63,14 @@ func TestFirstStartThenPushesOnly(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		env.start()
 		env.settle()
-		env.expectHostsAndEvents("") // nginx must not start before all objects have been read
+		// This expects no served host and no event, because nginx must not start before all objects have been read.
+		env.expectHostsAndEvents("")
 		// Synced means that all objects have been read.
 		if status := env.loop.Status(); status.Synced || status.Ready {
 			t.Errorf("want neither synced nor ready, got %+v", status)
 		}
+		// updateAndExpect replaces all Ingresses with the listed ones. It expects nginx to serve a host for each, after exactly the given events.
+		// "c*9" is the Ingress "c", made 9 bytes larger.
 		env.updateAndExpect("a", "reload", "push")
 		env.updateAndExpect("a b c*9", "push")
 		env.updateAndExpect("c*9", "push")
@@ -117,7 +108,7 @@ func TestObjectsArePublishedWithTheResult(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		var seen []*snapshot.Snapshot
 		env.cfg.OnApplied = func(Pass) { seen = append(seen, env.loop.Status().Objects) }
-		env.startAndServe("a")
+		env.startAndServe("a") // starts the loop with this Ingress, and expects a reload and a push
 		env.updateAndExpect("a b", "push")
 		if len(seen) != 2 {
 			t.Fatalf("%d passes, want 2", len(seen))
@@ -134,6 +125,7 @@ func TestObjectsArePublishedWithTheResult(t *testing.T) {
 func TestReloadsHaveTheirReason(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		env.startAndServe("a")
+		// The fake builder gives a name that begins with "big-16m" its own profile, which is a set of settings in nginx.conf.
 		env.updateAndExpect("a big-16m", "reload", "push")
 		env.updateAndExpect("a big-16m-2", "push") // the same profile
 		env.updateAndExpect("a", "push")           // an unused profile causes no reload
@@ -154,7 +146,7 @@ func TestDaemonRestarts(t *testing.T) {
 		env.startAndServe("a big-16m")
 		env.stop()
 
-		env.newDaemon("next")
+		env.newDaemon("next") // prepares a restart of the daemon, with the same nginx and files
 		env.start()
 		env.settle()
 		env.expectHostsAndEvents("a big-16m")
@@ -210,7 +202,7 @@ func TestBootFromTheStateLog(t *testing.T) {
 		env.stop()
 		env.changeNginx(func(n *fakeNginx) {
 			n.running = false
-			n.generationOnDisk = "" // nginx.conf is in /run, which is empty after a boot
+			n.generationOnDisk = "" // removes nginx.conf, because it is in /run, which is empty after a boot
 		})
 
 		env.newDaemon("next")
@@ -246,15 +238,15 @@ func TestProxyDies(t *testing.T) {
 func TestLostStateLogIsRewritten(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		env.start()
-		env.source.setIngresses("a", "cert-1")
+		env.source.setIngresses("a", "cert-1") // A name that begins with "cert-" has a certificate.
 		env.settle()
 		env.stop()
 		if err := os.Remove(env.nginx.stateLogPath); err != nil {
 			t.Fatal(err)
 		}
 		env.newDaemon("next")
-		// The reload and the push that this call expects are those of the first daemon, which no check has consumed yet. The new daemon causes no
-		// event.
+		// startAndServe expects a reload and a push. Here those are the first daemon's events, which no check has consumed yet. So the call
+		// passes only if the new daemon adds no event.
 		env.startAndServe("a cert-1")
 		if env.log.Revision() != 1 {
 			t.Errorf("the state log was not rewritten: revision %d", env.log.Revision())
@@ -269,12 +261,14 @@ func TestLostStateLogIsRewritten(t *testing.T) {
 // from the state log.
 func TestLastGoodCertificateIsKept(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
+		// The Ingresses "cert-1" and "keep-1" use the same certificate, whose ID is ns/keep-1. With "cert-1", its Secret is valid. With "keep-1",
+		// the Secret is invalid, so the builder asks to keep the stored version.
 		env.startAndServe("cert-1")
-		before := env.nginx.dict.pointers["cert/ns/keep-1"] // the hash of the certificate that "cert-1" and "keep-1" share
+		before := env.nginx.dict.pointers["cert/ns/keep-1"] // the hash of the certificate
 		if before == "" {
 			t.Fatal("nginx has no certificate")
 		}
-		// "keep-1" makes the Secret of "cert-1" invalid. "keep-2" has a Secret that was never valid.
+		// Make the Secret invalid, and add the Ingress "keep-2", whose Secret was never valid.
 		env.source.setIngresses("keep-1", "keep-2")
 		env.settle()
 		if got := env.nginx.dict.pointers["cert/ns/keep-1"]; got != before {
@@ -295,6 +289,7 @@ func TestLastGoodCertificateIsKept(t *testing.T) {
 func TestRegexes(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		env.start()
+		// The fake builder uses a name that begins with "regex" as a regular expression.
 		env.source.setIngresses("regex-a", "regex(b")
 		env.settle()
 		// nginx is started first, so that it can validate the expressions. An invalid expression disables only its own route.
@@ -326,6 +321,7 @@ func TestRejectedProfiles(t *testing.T) {
 		env.changeNginx(func(n *fakeNginx) {
 			n.invalidTexts = map[string]string{"@" + bad16: "invalid size", "@" + badBuffered: "no buffering today"}
 		})
+		// "big-16m" and "buffered" need the two faulty profiles, and "big-256m" needs a valid one.
 		env.startAndServe("a big-16m big-256m buffered")
 		if d := cmp.Diff(map[string]string{bad16: "invalid size", badBuffered: "no buffering today"}, env.builder.rejectedProfiles()); d != "" {
 			t.Error(d)
@@ -483,6 +479,7 @@ func TestPushWaitsForOldWorkers(t *testing.T) {
 		wait           time.Duration // expected delay of the push
 	}{
 		// The loop polls the workers every 10 ms (workerPollPeriod), so 20 polls take 200 ms.
+		// "big-16m" and "tls-1" each need a new profile.
 		{"a big-16m", 20, 200 * time.Millisecond},
 		{"a tls-1", 20, 200 * time.Millisecond},
 		{"a big-16m", 1000000, oldWorkersTimeout}, // the old worker never stops
@@ -515,7 +512,7 @@ func TestSocketGone(t *testing.T) {
 		env.start()
 		env.source.setIngresses("a")
 		env.settle()
-		// systemd starts nginx, with the nginx.conf that the loop has written.
+		// systemd starts nginx, with the nginx.conf that the loop has written. The fake does not read the dict's size from it, so set that too.
 		env.changeNginx(func(n *fakeNginx) {
 			n.dictCapacity = 1 << 20
 			n.boot(n.generationOnDisk)
@@ -627,6 +624,7 @@ func TestExternalProxyComesLater(t *testing.T) {
 		if status := env.loop.Status(); !errors.Is(status.Err, nginxproc.ErrNotRunning) || status.ProxyErr == nil {
 			t.Errorf("want ErrNotRunning, got %+v", status)
 		}
+		// systemd starts nginx, with a dict of the configured size and the nginx.conf on disk.
 		env.changeNginx(func(n *fakeNginx) {
 			n.dictCapacity = 1 << 20
 			n.boot(n.generationOnDisk)

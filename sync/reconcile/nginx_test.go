@@ -36,8 +36,7 @@ import (
 // Only the source and the builder are fakes: each Ingress name becomes a hostname. The routes have no backends, so a served hostname
 // returns 503, and an unknown hostname returns 404.
 //
-// Names that begin with "big-16m" or "tls-" need a new profile, a set of settings in nginx.conf, and so a reload. Other changes are
-// pushed into nginx's shared memory (the dict). The suffix "*N" makes the route's path N bytes longer.
+// nginx keeps the routes in shared memory, which the code calls the dict. Most changes are pushed into the dict, and need no reload.
 type realProxyEnv struct {
 	t       *testing.T
 	dir     string
@@ -232,6 +231,7 @@ func TestRealProxy(t *testing.T) {
 	env.applyIngresses("b.test")
 	env.expectStatusCodes(map[string]int{"a.test": 404, "b.test": 503})
 	env.expectReloads(plan.FirstStart)
+	// The fake builder gives a name that begins with "big-16m" a larger body size limit. That is a new profile, so it needs a reload.
 	env.applyIngresses("b.test", "big-16m.test")
 	env.expectReloads(plan.FirstStart, plan.NewProfile)
 
@@ -242,7 +242,8 @@ func TestRealProxy(t *testing.T) {
 		t.Errorf("want an error only for the regex with the open parenthesis, got %v", v)
 	}
 
-	// This push is so large that it needs many requests, and a reload that enlarges the dict.
+	// The suffix "*60000" makes a route's path 60,000 bytes longer. The push is then so large that it needs many requests, and a reload that
+	// enlarges the dict.
 	names := []string{"b.test"}
 	for i := range 40 {
 		names = append(names, fmt.Sprintf("h%d.test*60000", i))
@@ -282,7 +283,8 @@ func TestRealProxy(t *testing.T) {
 	boot := env.loop.Status().Proxy.Boot // an ID that changes with each start of nginx
 	env.eventually("the loop to see it", func() bool {
 		status := env.loop.Status()
-		// The loop may have seen the new master before boot was read. In that case, nginx's report that it has loaded the log is the proof.
+		// Normally, boot is still the ID of the killed nginx, and changes when the loop sees the new one. But the loop may have seen the new
+		// nginx before boot was read. So also accept nginx's report that it has loaded its routes from the state log.
 		seesNewMaster := status.Proxy.Boot != boot || status.Proxy.Loaded.From == "log"
 		return seesNewMaster && status.ProxyErr == nil && status.Ready
 	})
@@ -491,15 +493,15 @@ func TestRealProxyDoesNotReportDeadWorkers(t *testing.T) {
 	}
 }
 
-// nginx rejects 21 profiles: twenty with unknown ciphers, and one with an invalid certificate.
-// While the loop searches for them, it must keep serving new hostnames that need no reload.
+// nginx rejects 21 profiles: twenty with unknown ciphers, and one with an invalid certificate. The loop runs nginx -t in the background to
+// find out which profiles are at fault. During that search, it must keep serving new hostnames that need no reload.
 func TestRealProxyRefusesManyProfiles(t *testing.T) {
 	env := newRealProxyEnv(t)
 	env.startDaemon(nginxproc.StopWithDaemon)
 	env.applyIngresses("a.test")
 	names := []string{"a.test"}
-	// The fake builder gives an unknown cipher to each name that begins with "tls-cipher". It derives the profile from the length of the
-	// name, so the padding with "4" makes the 20 profiles distinct.
+	// A name that begins with "tls-cipher" gets a profile with an unknown cipher. Two such names share a profile if they have the same length,
+	// so pad each name to another length.
 	for i := range 20 {
 		names = append(names, "tls-cipher"+strings.Repeat("4", i))
 	}

@@ -19,15 +19,8 @@ import (
 
 // These tests cover the background search for profiles that `nginx -t` rejects. A profile is a route's set of settings in nginx.conf.
 //
-// runScenario runs the control loop with a fake clock, a fake builder and a fake nginx:
-//   - env.updateAndExpect("a*2 b*1", "push") replaces all Ingresses with a and b. It expects nginx to serve both after exactly the listed
-//     events: "reload", or "push" for an update without a reload. "a*2" is the Ingress "a" with the endpoint 10.0.0.2.
-//   - env.expectHostsAndEvents makes the same checks without changing the Ingresses.
-//   - The builder turns each Ingress into a host of the same name. Its maps servicesByHost and profilesByHost set the host's Service and
-//     profile. The Ingresses "big-16m", "buffered" and "tls-…" get a profile of their own automatically.
-//   - newProfile(bodySize, buffering) returns a profile, which appears in nginx.conf as "@" followed by its name.
-//   - `nginx -t` fails if nginx.conf contains a key of invalidTexts, with the value as its error message. It also fails if nginx.conf
-//     contains all conflictingTexts together.
+// runScenario runs the control loop with a fake clock, a fake nginx and a fake builder, which turns each Ingress into a host of the same
+// name. The fake nginx records two kinds of events: "reload", and "push" for an update without a reload.
 
 // objectJSON returns the fake nginx's version of an object such as "host/b", or "".
 func (e *loopTestEnv) objectJSON(name string) string {
@@ -42,9 +35,11 @@ func (e *loopTestEnv) objectJSON(name string) string {
 // nginx -t takes one second.
 func prepareSearch(env *loopTestEnv) (faultyProfileName string) {
 	env.builder.servicesByHost = map[string]string{"a": "one", "b": "two"}
-	env.startAndServe("a*1 b*1")
-	bad := newProfile(model.Body16M, false)
+	env.startAndServe("a*1 b*1")            // The suffix "*1" gives an Ingress the endpoint 10.0.0.1.
+	bad := newProfile(model.Body16M, false) // a body size limit of 16 MiB, without buffering
 	faultyProfileName = nginxconf.ProfileName(bad)
+	// The fake `nginx -t` fails if nginx.conf contains a key of invalidTexts, with the value as its error message. In nginx.conf, a profile
+	// appears as "@" followed by its name.
 	env.changeNginx(func(n *fakeNginx) {
 		n.testDuration, n.invalidTexts = time.Second, map[string]string{"@" + faultyProfileName: "invalid size"}
 	})
@@ -58,13 +53,14 @@ func TestPushesGoOnWhileProfilesAreSearched(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		bad := prepareSearch(env)
 		before := env.objectJSON("host/b")
-		// This update causes the next build, and so starts the search.
+		// updateAndExpect replaces all Ingresses, and expects nginx to serve them after exactly the listed events. This update causes the next
+		// build, and so starts the search.
 		env.updateAndExpect("a*2 b*1", "push")
 		// While the search runs, a gets new endpoints at once. The new Ingress c is not served yet, because its profile is untested.
 		for n := 3; n < 6; n++ {
 			env.source.setIngresses(fmt.Sprint("a*", n), "b*1", fmt.Sprint("c*", n))
 			env.settle()
-			env.expectHostsAndEvents("a b", "push")
+			env.expectHostsAndEvents("a b", "push") // makes the same checks as updateAndExpect, without changing the Ingresses
 			if got := env.objectJSON("upstream/ns/one/80"); !strings.Contains(got, fmt.Sprintf("10.0.0.%d:80", n)) {
 				t.Errorf("the upstream of a lacks the new endpoint: %s", got)
 			}
@@ -130,8 +126,8 @@ func TestManyProfilesAreRejected(t *testing.T) {
 		env.startAndServe("a")
 		invalidTexts, names := map[string]string{}, []string{"a"}
 		for i := range 20 {
-			// Each "tls-" Ingress has a client certificate for its backend, whose file nginx rejects. The file is named after an ID that
-			// depends only on the length of the Ingress's name, so the names differ in length.
+			// The builder gives each "tls-" Ingress a profile with a client certificate for its backend. Make nginx reject the file of that
+			// certificate. Two such Ingresses share the file if their names have the same length, so pad each name to another length.
 			name := "tls-" + strings.Repeat("4", i)
 			id := fakeIdentity(name)
 			invalidTexts[`/`+string(id.ID)+`.pem"`] = "no cipher match"
@@ -141,11 +137,12 @@ func TestManyProfilesAreRejected(t *testing.T) {
 		env.source.setIngresses(names...)
 		env.settle()
 		env.expectHostsAndEvents("a") // no event: the new Ingresses wait for the search
-		// This update leaves out the "tls-" Ingresses, so add them again afterwards.
+		// updateAndExpect can only list Ingresses that get served. So add b without the "tls-" Ingresses, and bring those back afterwards.
 		env.updateAndExpect("a b", "push")
 		names = append(names, "b")
 		env.source.setIngresses(names...)
 		env.wait(time.Minute)
+		// An Ingress with a rejected profile still gets its host in nginx, with a route that is marked as unavailable.
 		slices.Sort(names)
 		env.expectHostsAndEvents(strings.Join(names, " "), "push")
 		if len(env.builder.rejectedProfiles()) != 20 {
@@ -221,8 +218,9 @@ func TestProxyDiesWhileProfilesAreSearched(t *testing.T) {
 // If two profiles fail only in combination, neither is rejected. The loop reports the error, and backs off before testing again.
 func TestNoProfileIsAtFault(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
-		env.startAndServe("a big-16m")
+		env.startAndServe("a big-16m") // The builder gives the Ingresses "big-16m" and "buffered" a profile each.
 		env.changeNginx(func(n *fakeNginx) {
+			// `nginx -t` fails only if nginx.conf contains all of these texts.
 			n.conflictingTexts = []string{
 				"@" + nginxconf.ProfileName(newProfile(model.Body16M, false)), // the profile of "big-16m"
 				"@" + nginxconf.ProfileName(newProfile("", true)),             // the profile of "buffered"

@@ -20,20 +20,14 @@ import (
 	"headgate/vip/drain"
 )
 
-// hostRing is a lab in which a virtual IP address (VIP) moves between two or three hosts. Hosts are identified by their index, and host 0
-// owns the VIP at the start. After a move, the former owner "keeps" the VIP: it puts the address on its loopback, so that its connections
-// go on. The owner and the hosts that keep the VIP form a ring. Each of them forwards the packets of unknown connections to the next one.
+// hostRing is a test network in which a virtual IP address (VIP) moves between two or three hosts. Hosts are identified by their index, and
+// host 0 owns the VIP at the start.
 //
-// A host with a socket in TIME_WAIT cannot tell whether a packet is for that socket, or for a newer connection on another host. So it
-// processes the packet, and also sends a marked "copy" around the ring. A host gets the nftables rules that recognize the mark when it
-// begins to keep the VIP. Without them, it would respond to a copy with a reset.
-//
-// The embedded lab is a LAN with a client. An edge is a gateway host with the Drainer under test, and its mustDo runs a function in the
-// host's network namespace. A flow is a TCP connection from the client to the VIP, and flow.server names the host that accepted it.
-// bothFamilies runs a test with IPv4 and with IPv6; its argument n holds the addresses.
+// After a move, the former owner "keeps" the VIP: it puts the address on its loopback, so that its connections go on. The owner and the
+// hosts that keep the VIP form a ring. Each of them forwards the packets of unknown connections to the next one.
 type hostRing struct {
-	*lab
-	hosts      []*edge
+	*lab                    // the LAN and the client
+	hosts      []*edge      // the gateway hosts, each with the Drainer under test
 	addresses  []netip.Addr // by host: its own address
 	owner      int
 	keepsVIP   []bool // by host
@@ -43,6 +37,7 @@ type hostRing struct {
 	duringMove    func() // called during a move, while two hosts have the VIP
 }
 
+// newRing creates the hosts and starts their servers. n holds the addresses to use, which are either IPv4 or IPv6.
 func newRing(t *testing.T, n network, hosts int) *hostRing {
 	t.Helper()
 	l := newLab(t, n)
@@ -65,7 +60,11 @@ func newRing(t *testing.T, n network, hosts int) *hostRing {
 func (r *hostRing) configureForwarding(host int) {
 	r.t.Helper()
 	var ring []int
-	// Copies are allowed only if every host in the ring owns or keeps the VIP, because any other host would respond with a reset.
+	// A host with a socket in TIME_WAIT cannot tell whether a packet is for that socket, or for a newer connection on another host. So it
+	// processes the packet, and also sends a marked copy around the ring.
+	//
+	// A host installs the nftables rules that recognize the mark when it begins to keep the VIP. Without them, it would respond to a copy with
+	// a reset. So copies are allowed only if every host in the ring owns or keeps the VIP.
 	copiesAllowed := true
 	for i := range r.hosts {
 		ownsOrKeepsVIP := i == r.owner || r.keepsVIP[i]
@@ -81,7 +80,7 @@ func (r *hostRing) configureForwarding(host int) {
 	if host == r.owner {
 		ringConfig.TakeoverID = r.takeoverID
 	}
-	e.mustDo(func() error {
+	e.mustDo(func() error { // runs in the host's network namespace
 		return e.drainer.ForwardInRing([]netip.Addr{r.net.vip}, r.addresses[next], ringConfig, time.Now().Add(drainTime))
 	})
 }
@@ -112,16 +111,19 @@ func (r *hostRing) moveTo(host int) {
 // A host that has closed a connection first keeps its socket in TIME_WAIT for a minute. A busy client may reuse the same port in that
 // time, for a connection to another host. The stale socket must not swallow that connection's packets.
 //
-// Each path lists the hosts to which the VIP moves, starting from host 0. All connections use the same client port. Before each move but
-// the last, the owner is left with a TIME_WAIT socket. Before the last move, the client opens the connection under test. For example, with
-// the path {1, 0}, that connection is on host 1, and its packets then arrive at host 0, which has the stale socket.
+// Each path lists the hosts to which the VIP moves. All connections use the same client port. For example, the path {1, 0} has these steps:
+//  1. Host 0 closes a connection, and is left with a TIME_WAIT socket.
+//  2. The VIP moves to host 1, and the client opens the connection under test.
+//  3. The VIP moves back to host 0. That host must forward the connection's packets to host 1, despite its stale socket.
+//
+// In a longer path, each further move leaves another TIME_WAIT socket before the client opens the connection under test.
 func TestAFlowFromAPortThatWasUsedBefore(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		for _, path := range [][]int{{1, 0}, {1, 2, 0}, {1, 2, 1}, {2, 1, 0}, {2, 0, 1}} {
 			hostCount := slices.Max(path) + 1
 			r := newRing(t, n, hostCount)
 			const clientPort = 40_000
-			var reusedFlow *flow
+			var reusedFlow *flow // a TCP connection to the VIP; its field server names the host that accepted it
 			for i, host := range path {
 				if i < len(path)-1 {
 					r.leaveTimeWait(clientPort)
@@ -144,9 +146,10 @@ func TestAFlowFromAPortThatWasUsedBefore(t *testing.T) {
 }
 
 // A reused client port must also work if the other host runs an older release, which does not recognize copies and resets unknown
-// connections. The VIP moves there and back, so do not go by the fields' names:
-//   - l.oldOwner, the server "old", runs the current release. It owns the VIP at the start and at the end.
-//   - l.newOwner, the server "fresh", plays the older release. The test never uses its Drainer.
+// connections.
+//
+// The VIP moves from l.oldOwner to l.newOwner, and back again. l.oldOwner runs the current release, and its server is named "old".
+// l.newOwner plays the older release, so the test never uses its Drainer. Its server is named "fresh".
 func TestAFlowFromAPortThatWasUsedBeforeAtAnEarlierVersion(t *testing.T) {
 	const clientPort, newFlowCount = 40_000, 200
 	bothFamilies(t, func(t *testing.T, n network) {
@@ -230,8 +233,8 @@ func TestCopiesToANewProcess(t *testing.T) {
 		old.flushRuleset()
 		old.drainer.Close()
 		old.drainer = old.newDrainer()
-		// The owner normally knows its new connections by the takeover ID. Turn that off, so that it sends copies of their handshakes to the old
-		// host.
+		// The owner normally recognizes its new connections by the takeover ID, and sends no copies of their packets. The test needs such copies
+		// to reach the restarted host, so it removes the ID.
 		r.takeoverID = 0
 		r.configureForwarding(r.owner)
 		for _, f := range r.openFlows(20) {

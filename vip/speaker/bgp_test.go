@@ -11,21 +11,18 @@ import (
 	"headgate/vip/grade"
 )
 
-// These tests simulate a group of hosts that announce virtual IPs (VIPs) by BGP. In the mode ByOwner one host announces a VIP, and in
-// the mode ByAll every healthy host does (ECMP). Time is simulated. runUntil(description, timeout, condition) returns the elapsed time,
-// and a timeout of 0 checks the condition at once. wantStableAfter(wait, d) waits, and then checks that no VIP changes state for d.
-//
-// h.machine is the state machine of a host's VIP process, or nil once that process has ended. h.command runs a function on it.
+// These tests simulate a group of hosts that announce virtual IPs (VIPs) by BGP. In the mode ByOwner one host announces a VIP, and in the
+// mode ByAll every healthy host does (ECMP). Time is simulated.
 
 // simRouters is the fake BGP side of one host. Its routes count as withdrawn when the host's process ends.
 type simRouters struct {
 	host        *simHost
 	sessionDown bool
-	bfdFailed   bool       // BFD, which checks that the path to the routers works, reports a failure
-	withARP     netip.Addr // the address that is announced by both ARP and BGP
-	kernelOnly  netip.Addr // the address that works without the proxy
-	routes      []netip.Addr
-	firstRoutes []netip.Addr        // the first announcement of the current process; nil before it
+	bfdFailed   bool                // BFD, which checks that the path to the routers works, reports a failure
+	withARP     netip.Addr          // the address that is announced by both ARP and BGP
+	kernelOnly  netip.Addr          // the address that works without the proxy
+	routes      []netip.Addr        // the addresses that the host currently announces
+	firstRoutes []netip.Addr        // the addresses in the first announcement of the current process; nil until then
 	servers     map[string][]Server // by VIP name: the hosts that have connections of the VIP, or are about to get some
 }
 
@@ -36,8 +33,8 @@ func (r *simRouters) Announce(addresses []netip.Addr) {
 	}
 }
 
-// Path tells the state machine whether this host can announce the address. Impeded means that routers may be unable to reach this
-// host, so that other hosts are preferred.
+// Path tells the state machine whether this host can announce the address. Connected means that its BGP session is up. Impeded means that
+// routers might be unable to reach this host, so the group prefers other hosts.
 func (r *simRouters) Path(a netip.Addr) Path {
 	withARP := a == r.withARP
 	onlyARPWorks := withARP && r.sessionDown
@@ -58,6 +55,7 @@ func (r *simRouters) setSessionDown(down bool) {
 
 // notifyHost makes the host call Path again, so that it notices a changed field.
 func (r *simRouters) notifyHost() {
+	// command runs the function on the state machine of the host's VIP process.
 	r.host.command(func(m *machine) { m.linksStale = true })
 }
 
@@ -108,6 +106,8 @@ func (h *simHost) viewOf(other *simHost) Server {
 func TestAllHealthyHostsAnnounce(t *testing.T) {
 	// The first VIP is announced by BGP, and the second by ARP.
 	sim := startBGPGroup(t, MaxHosts, newVIP("198.51.100.1", withMode(ByAll)), newVIP("192.0.2.10"))
+	// runUntil takes a description, a timeout and a condition, and returns the elapsed time. With the timeout 0, the condition must hold
+	// already. wantStable checks that no VIP changes its state for the given time.
 	sim.runUntil("all announce", 0, sim.announcedBy(sim.hosts...))
 	sim.wantStable(time.Second)
 	if len(sim.holders(sim.vips[0])) > 0 || sim.arpCache[sim.vips[0].Addresses[0].IP] != nil {
@@ -132,10 +132,12 @@ func TestAllHostsHearOfAJoinBeforeTheRouters(t *testing.T) {
 	h.stop()
 	sim.runUntil("a withdrawal", time.Second, sim.announcedBy(sim.hosts[1:]...))
 	// convergenceTime is the time that routers get to process a change. The test accepts 90% of it, as a tolerance.
+	// h.machine becomes nil when the process has ended.
 	if took := sim.runUntil("the process ends", time.Second, func() bool { return h.machine == nil }); took < convergenceTime*9/10 {
 		sim.fail("it ended %s after its withdrawal", took)
 	}
 	sim.run(time.Second)
+	// The other hosts must know that h may still have connections (Draining), although its VIP process is gone (Ended).
 	if got := sim.hosts[1].viewOf(h); got != (Server{Host: h.name, Role: Draining, Ended: true}) {
 		sim.fail("a host that restarts is %+v, want it to be draining with its process ended", got)
 	}
@@ -170,7 +172,7 @@ func TestPlannedChangesCauseNoOutage(t *testing.T) {
 		a.command(func(m *machine) { m.undrain() })
 		b.setFaults(grade.NodesUnreachable) // b can no longer reach the Kubernetes nodes
 		sim.runUntil("the host that reaches the nodes has it", 4*time.Second, sim.announcedBy(a))
-		sim.wantStableAfter(time.Second, 2*time.Second)
+		sim.wantStableAfter(time.Second, 2*time.Second) // waits for 1 s, and then checks that nothing changes for 2 s
 		sim.wantNoOutage()
 	}
 }

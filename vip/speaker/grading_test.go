@@ -16,10 +16,9 @@ import (
 //   - SourceUnreadable (the cluster cannot be read), Starting and NoDaemon make it stale.
 //   - NodesUnreachable (most nodes are unreachable) makes it down.
 //
-// Time is simulated. runUntil takes a description, a timeout and a condition. wantStable(d) checks that no VIP changes its state for the
-// duration d, and wantStableAfter(wait, d) waits first. An "ungraded" host runs release 0.3, which sends no grade.
+// A host whose field ungraded is set runs release 0.3, which sends no grade.
 
-// setFaults replaces the host's faults, so a call without arguments makes it healthy. An ungraded host knows only the fact
+// setFaults replaces the host's faults, so a call without arguments makes it healthy. A host with release 0.3 ignores all faults except
 // NodesUnreachable.
 func (h *simHost) setFaults(facts ...grade.Fact) {
 	assessment := grade.Healthy()
@@ -63,11 +62,11 @@ func (s *simulation) servedWithout(h *simHost) func() bool {
 	return func() bool { return len(s.serving()) > 0 && !h.serves(s.vips[0]) }
 }
 
-// startGradedGroup starts a group with one VIP. The hosts with the indexes in ungraded run release 0.3.
-func startGradedGroup(t *testing.T, hosts int, v VIP, ungraded ...int) *simulation {
+// startGradedGroup starts a group with one VIP. ungradedIndexes selects the hosts that run release 0.3, by their index.
+func startGradedGroup(t *testing.T, hosts int, v VIP, ungradedIndexes ...int) *simulation {
 	sim := newSimulation(t, 1, hosts, v)
 	for i, h := range sim.hosts {
-		h.ungraded = slices.Contains(ungraded, i)
+		h.ungraded = slices.Contains(ungradedIndexes, i)
 		h.start()
 	}
 	sim.run(3 * time.Second)
@@ -90,6 +89,7 @@ func TestWorseHostHandsOverAndReturns(t *testing.T) {
 			before := sim.serving()
 			faulty := before[0]
 			faulty.setFaults(fact)
+			// runUntil takes a description, a timeout and a condition. All time is simulated.
 			sim.runUntil("the healthy host serves alone", 6*time.Second, sim.servedWithout(faulty))
 			partner := sim.hostAfter(faulty) // the other host of the two
 			// The partner must see the same grade and faults as the faulty host itself.
@@ -98,6 +98,7 @@ func TestWorseHostHandsOverAndReturns(t *testing.T) {
 			if !own.Equal(seen) {
 				sim.fail("the host says %q, and its partner shows %q", own, seen)
 			}
+			// wantStable(d) checks that no VIP changes its state for the duration d. wantStableAfter(wait, d) lets the group settle first.
 			sim.wantStableAfter(time.Second, 5*time.Second)
 			faulty.setFaults()
 			sim.wantStable(9 * time.Second) // A recovered host waits 10 s before it takes the VIP back.
@@ -107,6 +108,7 @@ func TestWorseHostHandsOverAndReturns(t *testing.T) {
 	})
 }
 
+// A stale owner must hand the VIP over even if preemption is off, if it is delayed by an hour, or if all hosts have the lowest priority.
 func TestGradeOverridesPreemptSettings(t *testing.T) {
 	for _, option := range []func(*VIP){noPreempt, preemptAfter(time.Hour), func(v *VIP) { v.Priority = 1 }} {
 		sim := startGroup(t, 2, newVIP("192.0.2.10", option))
@@ -119,9 +121,9 @@ func TestGradeOverridesPreemptSettings(t *testing.T) {
 // An outage of the API server makes all hosts stale. They notice its beginning and its end at different times.
 func TestCommonFaultMovesNothing(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
-		for _, ungraded := range [][]int{nil, {0}, {1}, {2}, {0, 1}} { // the indexes of the hosts that run release 0.3
+		for _, ungradedIndexes := range [][]int{nil, {0}, {1}, {2}, {0, 1}} { // the indexes of the hosts that run release 0.3
 			for rotation := range 3 {
-				sim := startGradedGroup(t, 3, v, ungraded...)
+				sim := startGradedGroup(t, 3, v, ungradedIndexes...)
 				for i, h := range sim.hosts {
 					// The three hosts notice the outage after 0, 2.25 and 4.5 s, and recover in reverse order. The variable rotation changes which host is
 					// first.
@@ -211,9 +213,8 @@ func TestPreparingHostKeepsVIPsButTakesNone(t *testing.T) {
 	})
 }
 
-// A fault of 4 s is too short to move the VIP, but a fault of 8 s moves it. After its first such fault, the host waits 10 s before it takes
-// the VIP back. After the second, it waits 20 s. The test's host stays healthy for only 15 s at a time, so it gets the VIP back once, and
-// loses it twice.
+// A fault of 4 s is too short to move the VIP, but a fault of 8 s moves it. The wait before the host may take the VIP back doubles with
+// each such fault.
 func TestFlappingFaultIsDamped(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
 		sim := startGradedGroup(t, 2, v)
@@ -235,6 +236,8 @@ func TestFlappingFaultIsDamped(t *testing.T) {
 		if n := flap(3, 4*time.Second, time.Second); n != 0 {
 			sim.fail("short faults caused %d moves", n)
 		}
+		// The host stays healthy for 15 s at a time. After the first fault it must wait 10 s, so it gets the VIP back. After the second fault it
+		// must wait 20 s, so it does not get the VIP again.
 		if n := flap(6, 8*time.Second, 15*time.Second); n != 2 {
 			sim.fail("the host handed over %d times, want 2: after that it must wait for longer than it stays healthy", n)
 		}
@@ -283,8 +286,8 @@ func TestStaleHostsAllLeaveAnECMPGroup(t *testing.T) {
 func TestLostNodesMoveVIPsBetweenReleases(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
 		// One of the two hosts runs release 0.3: first the host with the index 0, and then the other one.
-		for ungraded := range 2 {
-			sim := startGradedGroup(t, 2, v, ungraded)
+		for ungradedIndex := range 2 {
+			sim := startGradedGroup(t, 2, v, ungradedIndex)
 			first := sim.serving()[0]
 			first.setFaults(grade.NodesUnreachable)
 			sim.runUntil("the other host serves alone", 3*time.Second, sim.servedWithout(first))

@@ -14,13 +14,10 @@ import (
 
 // These tests run the failover logic for virtual IPs (VIPs) on simulated hosts, with a simulated clock and network.
 //
-// The "speaker" is a host's VIP process. h.machine is the speaker's state machine, or nil while the speaker is not running. After a test
-// has changed that machine directly, h.step lets the machine react. sim.run advances the time. sim.runUntil takes a description, a timeout
-// and a condition, and returns the elapsed time.
+// The "speaker" is a host's VIP process. h.machine is the speaker's state machine, or nil while the speaker is not running.
 //
-// An "owner" is a host whose speaker believes that it has the VIP. A "holder" is a host whose kernel has the address. The two differ after
-// h.kill, which ends only the speaker, so that the address stays until it expires. An address expires 2 s after its last refresh if another
-// host could take over, and otherwise after a minute.
+// A VIP's "owner" is a host whose speaker believes that it has the VIP. A "holder" is a host whose kernel has the address. For example, if
+// the owner's speaker is killed, the host is still a holder until the address expires in its kernel.
 
 // newVIP returns a VIP with one address on eth0.
 func newVIP(ip string, options ...func(*VIP)) VIP {
@@ -49,6 +46,7 @@ func startGroupWithSeed(t *testing.T, seed uint64, hosts int, vips ...VIP) *simu
 	for _, h := range sim.hosts {
 		h.start()
 	}
+	// runUntil advances the time until a condition holds, and returns the elapsed time. It takes a description, a timeout and the condition.
 	sim.runUntil("one owner each", time.Second, sim.oneOwnerEach)
 	sim.run(2 * time.Second)
 	// The time before the first election does not count as an outage.
@@ -116,7 +114,8 @@ func TestLoneHostTakesTheVIP(t *testing.T) {
 		t.Errorf("a lone host took %s", took)
 	}
 	sim.wantStable(200 * time.Second)
-	// No other host could take over, so the address must have the long lifetime.
+	// An address expires in the kernel unless the speaker refreshes it. Its lifetime is 2 s if another host could take over. Here no host
+	// could, so the address must have the long lifetime of a minute.
 	if sim.owner().machine.appliedLifetime != time.Minute {
 		t.Error("a lone host's address has the short lifetime")
 	}
@@ -129,11 +128,11 @@ func TestStartAllAtOnce(t *testing.T) {
 			h.start()
 		}
 		took := sim.runUntil("one owner each", time.Second, sim.oneOwnerEach)
-		starts := hosts * 2 // each host moves both VIPs from Init to Backup
+		startTransitions := hosts * 2 // at its start, each host makes the transition from Init to Backup for both VIPs
 		sim.run(30 * time.Second)
 		// Two more transitions are expected, because each of the two VIPs becomes Active on one host.
-		if sim.transitions != starts+2 {
-			sim.fail("%d transitions of %d hosts, want %d", sim.transitions, hosts, starts+2)
+		if sim.transitions != startTransitions+2 {
+			sim.fail("%d transitions of %d hosts, want %d", sim.transitions, hosts, startTransitions+2)
 		}
 		t.Logf("%d hosts: one owner after %s", hosts, took)
 	}
@@ -154,7 +153,7 @@ func TestSpeakerKilled(t *testing.T) {
 	for hosts := 2; hosts <= 5; hosts++ {
 		sim := startGroup(t, hosts, newVIP("192.0.2.10"))
 		old := sim.owner()
-		old.kill()
+		old.kill() // ends only the speaker, so the address stays in the kernel
 		took := sim.runUntil("another owner", time.Second, func() bool { return len(sim.owners(sim.vips[0])) == 1 })
 		if took > 20*time.Millisecond {
 			t.Errorf("taken over after %s", took)
@@ -200,7 +199,7 @@ func TestStopAlone(t *testing.T) {
 	sim.runUntil("an owner", time.Second, sim.oneOwnerEach)
 	sim.longestOutage = map[string]time.Duration{} // the time before the first election does not count as an outage
 	h.machine.stop(h.clock())
-	h.step()
+	h.step() // lets the machine react to the change
 	if h.machine != nil {
 		t.Fatal("still runs")
 	}
@@ -395,7 +394,8 @@ func TestHostDies(t *testing.T) {
 				longest = max(longest, took)
 			}
 			t.Logf("at most %s", longest)
-			// The limit is the heartbeat timeout of 150 ms, plus timer granularity and clock drift. The ARP probe runs during the timeout.
+			// The limit is the heartbeat timeout of 150 ms, plus timer granularity and clock drift. The new owner's ARP probe for the address adds
+			// no time, because it runs during that timeout.
 			if longest > 230*time.Millisecond {
 				t.Errorf("taken over after %s", longest)
 			}
@@ -441,6 +441,7 @@ func TestOwnerIsKilledDuringHandover(t *testing.T) {
 		old.kill()
 		sim.runUntil("the old address expires", 3*time.Second, func() bool { return len(sim.holders(sim.vips[0])) == 1 })
 		sim.arpCache[sim.vips[0].Addresses[0].IP] = old // as if the old kernel had responded to a client just before the expiry
+		// The new owner repeats its announcement every second (contestedAnnounceInterval), which corrects the clients' ARP cache.
 		took := sim.runUntil("clients are led to the owner", contestedAnnounceInterval+100*time.Millisecond, func() bool {
 			return sim.arpCache[sim.vips[0].Addresses[0].IP] == other
 		})
@@ -809,8 +810,8 @@ func TestForgedAnnouncements(t *testing.T) {
 	for range 100 {
 		old.receiveAnnouncement(Conflict{state.Addresses[0].IP, net.HardwareAddr{0xaa, 0, 0, 0, 0, 1}})
 		before := sim.now
-		// A forgery arrives every 110 ms, and the owner must respond before the next one. It has responded if no announcement is still scheduled
-		// (defendAt), and its last one is less than 150 ms old.
+		// A forgery arrives every 110 ms, and the owner must respond before the next one. state.defendAt is the time of its scheduled response,
+		// and becomes zero once that response is sent. The last announcement must then be recent.
 		sim.runUntil("answered", 110*time.Millisecond, func() bool {
 			return state.defendAt.IsZero() && state.lastAnnounced.After(old.clock().Add(-150*time.Millisecond))
 		})
@@ -908,10 +909,10 @@ func TestSpreadAndPinned(t *testing.T) {
 	sim = newSimulation(t, 1, 2, pinned...)
 	for i, h := range sim.hosts {
 		sim.vips = nil // A host takes its configuration from sim.vips when it starts.
-		for n, v := range pinned {
-			// The first host prefers the VIPs with an odd index, and the second host those with an even index.
+		for vipIndex, v := range pinned {
+			// Host 0 gets the higher priority for the VIPs 1 and 3, and host 1 for the VIPs 0 and 2.
 			v.Priority = 100
-			if n%2 != i {
+			if vipIndex%2 != i {
 				v.Priority = 150
 			}
 			sim.vips = append(sim.vips, v)
@@ -920,8 +921,8 @@ func TestSpreadAndPinned(t *testing.T) {
 	}
 	sim.runUntil("all owned", time.Second, sim.oneOwnerEach)
 	sim.run(time.Second)
-	for n, v := range pinned {
-		if want := sim.hosts[(n+1)%2].name; sim.owners(v)[0] != want {
+	for vipIndex, v := range pinned {
+		if want := sim.hosts[(vipIndex+1)%2].name; sim.owners(v)[0] != want {
 			t.Errorf("%s is at %s, want %s", v.Name, sim.owners(v)[0], want)
 		}
 	}

@@ -208,9 +208,9 @@ func (s *simulation) wantRecovery() {
 	}
 }
 
-// isConverged reports whether each VIP has one owner, and no other host has its address. The owner must also be the best-ranked host, which
-// would win an election if all hosts were healthy. That is not required if preemption is off, or if the administrator has moved the VIP and
-// so pinned it to its owner.
+// isConverged reports whether each VIP has one owner, and no other host has its address. Normally, the owner must also be the host that
+// wins an election among healthy hosts. Any owner will do if preemption is off, or if the administrator has moved the VIP and so pinned it
+// to its owner.
 func (s *simulation) isConverged() bool {
 	for _, v := range s.vips {
 		owners := s.owners(v)
@@ -235,7 +235,9 @@ func (s *simulation) isConverged() bool {
 // TestRandomSchedules injects 5 to 29 random faults. After their repair, each VIP must have exactly one owner.
 func TestRandomSchedules(t *testing.T) {
 	first, n := seedRange(t)
-	longest := map[string]time.Duration{} // for each kind of conflict, the longest time for which a VIP had two owners
+	// longest holds the longest time for which a VIP had two owners. There is one entry for owners that could exchange heartbeats, and one for
+	// owners that could reach each other by ARP.
+	longest := map[string]time.Duration{}
 	for seed := first; seed < first+n; seed++ {
 		ok := t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			sim := randomSimulation(t, seed)
@@ -343,13 +345,12 @@ func TestEveryPairOfFaults(t *testing.T) {
 	for i, firstFault := range faults() {
 		t.Run(firstFault.name, func(t *testing.T) {
 			for j, secondFault := range faults() {
-				for variant := range variants {
-					// The formula for the variant only serves to spread the variants over the pairs.
-					isSampled := (i+j)%3 == 0 && variant == (i*7+j)%variants
+				for seedOffset := range variants {
+					// The formula picks a different offset from pair to pair, so that the sampled pairs cover all variants.
+					isSampled := (i+j)%3 == 0 && seedOffset == (i*7+j)%variants
 					if runAll || isSampled {
-						// The eight variants of a pair get consecutive seeds. runFaultPair reads the variant from the seed's lowest three bits, so all eight
-						// occur, although not necessarily in the order of `variant`.
-						uniqueSeed := uint64(i*1000 + j*10 + variant)
+						// runFaultPair takes its variant from the lowest three bits of the seed. So eight consecutive seeds cover all eight variants.
+						uniqueSeed := uint64(i*1000 + j*10 + seedOffset)
 						runFaultPair(t, uniqueSeed, firstFault, secondFault)
 					}
 				}

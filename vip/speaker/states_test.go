@@ -15,21 +15,21 @@ import (
 // "state"), and does not move without need. For example, suppose that host a owns the VIP, and loses its connection to the API server. The
 // cluster then changes from version 3 to version 4, which only host b receives. The VIP must move to b.
 //
-// A site is a simulated cluster with its edge hosts, and site.run(n) advances it by n seconds. Each site runs two elections for the VIP
-// with the same inputs. The election mainGroup moves the VIP to healthier hosts. The election controlGroup does not, and serves as a
-// baseline.
+// A site is a simulated cluster with its edge hosts, and site.run(n) advances it by n seconds.
 
 // handoverDeadline is how long a host may keep the VIP after another host has received a change that it lacks.
 const handoverDeadline = 15 * time.Second
 
-// servesWorseThan reports whether e serves worse than the other host. It compares what they really serve, not what they report. If e lacks
-// a change, that counts only once the other host has had the change for longer than lag. The result is false if either host runs release
-// 0.4, which does not report its state.
+// servesWorseThan reports whether e serves worse than the other host. It compares what they really serve, not what they report.
+//
+// lag is the tolerated delay of a change. For example, with a lag of 2 s, a host that lacks version 4 counts as worse only after the other
+// host has served version 4 for more than 2 s.
 func (e *edgeHost) servesWorseThan(other *edgeHost, lag time.Duration) bool {
 	switch {
 	case e.runsRelease04 || other.runsRelease04:
-		return false
-	case e.misconfigured || other.misconfigured: // a misconfigured host serves another cluster, outdated traffic weights or no routes
+		return false // Release 0.4 does not report its state, so the hosts cannot compare themselves.
+	case e.misconfigured || other.misconfigured:
+		// A misconfigured host serves another cluster, outdated traffic weights or no routes. So e is worse if only e is misconfigured.
 		return !other.misconfigured
 	case other.hasFault(grade.NodesUnreachable) && !e.hasFault(grade.NodesUnreachable) && e.probesNodes():
 		return false // The other host cannot reach the pods, and e can. That makes e better even if its state is outdated.
@@ -54,8 +54,9 @@ func (e *edgeHost) probesNodes() bool {
 func (e *edgeHost) checkMove(t Transition) {
 	const usualLag = 2 * time.Second
 	s := e.site
-	s.moves++
+	s.moves++ // One handover counts twice: one host takes the VIP, and another leaves it.
 	s.addTrace(e.name, t.To, t.Reason)
+	// Each site runs two elections for the VIP. mainGroup is the one under test, which moves the VIP to healthier hosts.
 	others := slices.DeleteFunc(s.vipOwners(mainGroup), func(other *edgeHost) bool { return other == e })
 	for _, other := range others {
 		if t.To == Active && !other.machines[mainGroup].draining && e.servesWorseThan(other, usualLag) {
@@ -69,8 +70,8 @@ func (e *edgeHost) checkMove(t Transition) {
 	}
 }
 
-// checkSettled checks each owner of the VIP in mainGroup, after the hosts have had time to settle. No other running host may serve better
-// than such an owner. If even all owners in controlGroup serve better, the failure says so, because moving by grade has then done harm.
+// checkSettled checks each owner of the VIP, after the hosts have had time to settle. It fails the test if another running host would serve
+// better.
 func (s *site) checkSettled() {
 	servingCount := len(s.vipOwners(mainGroup))
 	if servingCount == 0 {
@@ -90,6 +91,8 @@ func (s *site) checkSettled() {
 			}
 			return e.servesWorseThan(other, handoverDeadline)
 		}
+		// controlGroup is the site's second election. It has the same inputs, but ignores the hosts' health. If all its owners are better than e,
+		// then moving the VIP by health has done harm. That gets its own failure message.
 		controlGroupIsBetter := true
 		for _, other := range s.vipOwners(controlGroup) {
 			controlGroupIsBetter = controlGroupIsBetter && isBetter(other)
@@ -160,12 +163,11 @@ func (e *edgeHost) repair() {
 	}
 }
 
-// In these faults, "the source" is the cluster's API server, and "the standby cluster" is a second cluster that the hosts read. A "push" is
-// an update of the proxy's configuration. "Shares" are the weights that split traffic between clusters.
+// stateFaults lists the faults from which the random test chooses.
 var stateFaults = []stateFault{
-	{"loses the source", func(e *edgeHost) { e.noSource = true }},
+	{"loses the source", func(e *edgeHost) { e.noSource = true }}, // The source is the cluster's API server.
 	{"the API server fails", onAll(func(e *edgeHost) { e.noSource = true })},
-	{"the standby cluster fails", onAll(func(e *edgeHost) { e.noStandby = true })},
+	{"the standby cluster fails", onAll(func(e *edgeHost) { e.noStandby = true })}, // The hosts also read this second cluster.
 	{"/readyz is slow", func(e *edgeHost) { e.slowReadyz = true }},
 	{"watches stall", func(e *edgeHost) { e.stalledWatch = true }},
 	{"watches and lists stall", func(e *edgeHost) { e.stalledWatch, e.stalledLists = true, true }},
@@ -188,6 +190,7 @@ var stateFaults = []stateFault{
 		}
 	}},
 	{"boots with another cluster", afterReboot(func(e *edgeHost) { e.otherCluster = true })},
+	// Shares are the weights that split traffic between clusters.
 	{"boots with old shares", afterReboot(func(e *edgeHost) { e.oldShares = true })},
 	{"is reinstalled without routes", afterReboot(func(e *edgeHost) {
 		e.empty = true
@@ -307,7 +310,7 @@ func TestFaultOfOnlyTheOwnerMovesOnceAfterTwoMinutes(t *testing.T) {
 		s.moves = 0
 		s.run(600)
 		s.expect(s.moves == 0, "nothing moves again")
-		s.expect(s.vipOwners(controlGroup)[0] == first, "nothing moves with vip.moveByGrade off")
+		s.expect(s.vipOwners(controlGroup)[0] == first, "nothing moves with vip.moveByGrade off") // controlGroup has that setting
 	})
 }
 
@@ -401,9 +404,9 @@ func TestRollingUpgradeMovesNothing(t *testing.T) {
 }
 
 // Both hosts have lost the API server, but one has a newer state. After any fault, the VIP must return to that host.
-// A site has a perfect network, so this test uses the package's network simulation (world_test.go) instead. There, the hosts learn
-// each other's states from heartbeats, and faults() lists failures such as crashes and partitions. That simulation has no cluster, so
-// the test sets each host's state directly.
+//
+// A site has a perfect network, so this test uses the package's network simulation (world_test.go) instead. There, the hosts learn each
+// other's states from heartbeats, and faults() lists failures such as crashes and partitions.
 func TestNewerOfTwoStaleHostsServesAfterAnyFault(t *testing.T) {
 	for _, f := range faults() {
 		if f.name == "move" { // a manual move takes precedence over the comparison of states
@@ -412,8 +415,9 @@ func TestNewerOfTwoStaleHostsServesAfterAnyFault(t *testing.T) {
 		sim := startGradedGroup(t, 2, newVIP("192.0.2.10"))
 		newer := sim.owner()
 		older := sim.hostAfter(newer)
-		// becomeStale cuts a host off from the API server, and gives it a state. A higher version has a later time (AsOf), and another checksum
-		// (Digest). Both hosts get the same Scope, because only then can their states be compared.
+		// This simulation has no cluster, so becomeStale sets a host's state directly, and marks the API server as unreachable. For example,
+		// version 2 gets the checksum (Digest) 2, and was last up to date (AsOf) at hour 2. Both hosts get the same Scope, because only then can
+		// their states be compared.
 		becomeStale := func(h *simHost, version uint32) {
 			h.setFaults(grade.SourceUnreadable)
 			h.command(func(m *machine) {

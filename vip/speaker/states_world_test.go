@@ -1,13 +1,10 @@
 package speaker
 
 // This file simulates edge hosts that read a changing Kubernetes cluster and share a virtual IP (VIP). It tracks which version of the
-// cluster each host serves, so that tests can check that the VIP goes to the best host. Each host runs two real parts: a served.Tracker,
-// which compares the host's version with those of the other hosts, and the VIP state machine. To cover minutes quickly, the simulation has
-// a perfect network and steps of one second. Faults of the network and the kernel are simulated in world_test.go.
+// cluster each host serves, so that tests can check that the VIP goes to the best host.
 //
-// In each step, the hosts read the cluster, exchange reports about their versions, assess their own health and elect the VIP's owner. A
-// host's grade is its level of health. Each observed problem (a grade.Fact), such as a full disk, can lower it. There is only one VIP, so a
-// state machine's vipStates[0] is always the state of that VIP.
+// Each host runs two parts of the real code. A served.Tracker compares the host's version with those of the other hosts, and the VIP state
+// machine elects the owner. To cover minutes quickly, the simulation has a perfect network and steps of one second.
 
 import (
 	"fmt"
@@ -76,18 +73,21 @@ type edgeHost struct {
 	poweredOff      bool
 	daemonStoppedAt time.Time // zero while the daemon runs
 
-	version          int           // the index in site.versions of the version that the proxy serves
-	appliedAt        []time.Time   // for each version, when the proxy began to serve it
-	misconfigured    bool          // its proxy serves another cluster, outdated traffic weights or no routes
-	state            *served.State // describes the served version to the tracker; nil until the daemon's first listing has finished
-	lastListStart    time.Time     // the start of the last completed listing of the cluster
-	pendingListStart time.Time     // the start of a listing that has not finished
-	listings         int           // how often the tracker has asked for a new listing
-	tracker          *served.Tracker
-	lastSentReport   served.Report // the last report that this host has sent to the others
-	fitness          Fitness       // the grade and a summary of the served version, which are the inputs of the state machines
-	machines         [2]*machine   // one for mainGroup, and one for controlGroup
-	published        [2]*message   // the last message of each machine
+	version       int           // the index in site.versions of the version that the proxy serves
+	appliedAt     []time.Time   // for each version, when the proxy began to serve it
+	misconfigured bool          // its proxy serves another cluster, outdated traffic weights or no routes
+	state         *served.State // describes the served version to the tracker; nil until the daemon's first listing has finished
+
+	// In a listing, the daemon reads all objects of the cluster anew, instead of relying on its watches.
+	lastListStart    time.Time // the start of the last completed listing
+	pendingListStart time.Time // the start of the listing that is in progress; zero if there is none
+	listings         int       // how often the tracker has asked for a new listing
+
+	tracker        *served.Tracker
+	lastSentReport served.Report // the last report that the tracker has sent to the other hosts
+	fitness        Fitness       // the inputs of the state machines: the host's health grade, and a summary of the served version
+	machines       [2]*machine   // one for mainGroup, and one for controlGroup
+	published      [2]*message   // the last message of each machine
 }
 
 // newSite returns a site whose hosts are named a, b, c and so on, in order of falling priority. They are all powered off.
@@ -130,6 +130,7 @@ func (s *site) changeCluster() {
 // vipOwners returns the running hosts that own the VIP in the given group's election.
 func (s *site) vipOwners(group int) (edges []*edgeHost) {
 	for _, e := range s.edges {
+		// There is only one VIP, so a machine's vipStates[0] is always the state of that VIP.
 		if !e.poweredOff && e.machines[group].vipStates[0].state == Active {
 			edges = append(edges, e)
 		}
@@ -169,8 +170,8 @@ func (s *site) elect(group int) {
 			if e.poweredOff {
 				continue
 			}
-			hasNews := e.updateHealth(group)
-			if hasNews {
+			mustPublish := e.updateHealth(group)
+			if mustPublish {
 				e.publish(group, s.now)
 				changed = true
 			}
@@ -205,8 +206,8 @@ func (e *edgeHost) updateHealth(group int) bool {
 	}
 	m.loadedConfig = e.fitness.LoadedConfig
 	state := m.vipStates[0]
-	// Older releases ignore the grade. To keep such a host from handing the VIP to this one, the machine may publish the lowest priority. A
-	// change of that priority is news.
+	// A host with an older release ignores grades, and might hand the VIP to this host although it is unhealthy. The machine prevents that by
+	// publishing the lowest priority. So it has something to publish whenever it starts or stops lowering its priority.
 	if lowered := m.lowersPriority(state, e.site.now); lowered != state.priorityLowered {
 		state.priorityLowered = lowered
 		return true
@@ -214,8 +215,8 @@ func (e *edgeHost) updateHealth(group int) bool {
 	if newGrade || last == nil {
 		return true
 	}
-	// Compare the rest with the last published message. HoldsBack tells the others that the host takes no VIP from an equally healthy host,
-	// for example just after it has recovered.
+	// Otherwise, publish only if one of three fields differs from the last message. HoldsBack is the published form of isReluctantToTakeVIPs:
+	// for example, a host that has just recovered takes no VIP from an equally healthy host.
 	return last.LoadedConfig != m.loadedConfig || last.HoldsBack != m.isReluctantToTakeVIPs(e.site.now) || last.Draining != m.draining
 }
 
@@ -300,7 +301,7 @@ func (e *edgeHost) startDaemon() {
 	e.tracker = served.NewTracker(e.site.now, memory)
 	e.daemonStoppedAt = time.Time{}
 	e.state = nil
-	e.pendingListStart = e.site.now.Add(time.Millisecond)
+	e.pendingListStart = e.site.now.Add(time.Millisecond) // the first listing begins just after the daemon has started
 	e.site.updateMembers()
 }
 
@@ -315,7 +316,7 @@ func (s *site) updateMembers() {
 		}
 		if !e.poweredOff {
 			e.tracker.SetMembers(alive, len(s.edges)-1)
-			e.lastSentReport = served.Report{AsOf: -1} // differs from every real report
+			e.lastSentReport = served.Report{AsOf: -1} // differs from every real report, so exchangeReports sends the next one
 			e.published = [2]*message{}
 		}
 	}
@@ -388,7 +389,8 @@ func (e *edgeHost) exchangeReports() {
 	e.tracker.SkipCheck()
 }
 
-// assessHealth derives the host's health grade from its faults, as the real daemon and VIP process would.
+// assessHealth derives the host's health grade from its faults, as the real daemon and VIP process would. Each observed problem, such as a
+// full disk, is a grade.Fact that can lower the grade.
 func (e *edgeHost) assessHealth() {
 	now := e.site.now
 	if !e.hasDaemon() {
@@ -408,6 +410,7 @@ func (e *edgeHost) assessHealth() {
 	add(grade.Starting, e.state == nil)
 	add(grade.SourceUnreadable, e.noSource || e.slowReadyz || e.noStandby)
 	proxyLags := e.failingPush && e.version < len(e.site.versions)-1
+	// The tracker's Finding has a Fault if this host serves worse than the others, for example because it has missed changes.
 	add(grade.ProxyOutdated, proxyLags || e.tracker.Finding(now).Fault != "")
 	add(grade.FilesMissing, e.noFiles)
 	add(grade.DiskUnwritable, e.fullDisk)

@@ -22,7 +22,7 @@ type simHost struct {
 	frozenFor   time.Duration // the total time for which the host and its clock were frozen
 
 	machine      *machine // nil while there is no process
-	boot         uint64   // counts the starts of the process, so that events for an earlier process can be dropped
+	boot         uint64   // the boot number: 1 for the first process, 2 after a restart; events for an earlier process are dropped
 	paused       bool     // the process is paused, but the kernel still works
 	isFrozen     bool     // the whole host is frozen, like a virtual machine during a migration
 	off          bool     // the host is powered off
@@ -35,14 +35,14 @@ type simHost struct {
 	kernel           map[netip.Addr]simAddress // the addresses that are configured in the fake kernel
 	watchedAddresses []Address                 // another machine's announcement of one of these addresses is reported as a conflict
 	applyErr         error                     // if set, the kernel refuses to add or refresh addresses
-	// diesAfterAnnouncing kills the process after its next ARP announcement, before it can send a heartbeat. dying is set from that
-	// announcement until the process has been killed.
+	// A test sets diesAfterAnnouncing to kill the process after its next ARP announcement, before it can send a heartbeat. That announcement
+	// sets dying, and step then kills the process.
 	diesAfterAnnouncing, dying bool
 	// linkErr is the error that the fake kernel returns when the process looks up its network interface.
 	linkErr error
 
-	// After a host has handed a VIP over, it may still have open connections on that VIP, which it drains. The other hosts forward the packets
-	// of those connections from one host to the next, in a ring.
+	// After a host has handed a VIP over, it may still have open connections on that VIP. It keeps serving them until a deadline, which is
+	// called draining. The hosts pass the packets of such connections from one to the next, in a ring.
 	drainDeadlines   map[string]time.Time // by VIP name: when connection draining ends; survives a restart
 	ringHolders      map[string][]Holder  // by VIP name: the other hosts that may still have connections, as last reported
 	lacksRingSupport bool                 // simulates a release that cannot forward other hosts' connections
@@ -52,14 +52,15 @@ type simHost struct {
 
 	routers simRouters // the fake BGP side of this host
 
-	state []byte // the last message that the process has published, which its heartbeats carry
+	state []byte // the last message that the state machine has published, in encoded form; each heartbeat carries it
 
-	// The remaining slices describe the other hosts, as this host sees them. They are indexed by the other host's index.
-	lastHeard   []time.Duration // when the other host's last heartbeat arrived; 0 means never
-	alive       []bool          // this host considers the other host alive
-	quiet       []bool          // the other host's heartbeats are overdue
-	crashedBoot []uint64        // the boot number of the other host's process that is known to have crashed
-	// acceptedBoot is the boot number of the other host's process whose heartbeats were last accepted.
+	// The remaining slices have one element for each other host. For example, alive[2] says whether this host considers host 2 alive.
+	lastHeard []time.Duration // when the other host's last heartbeat arrived; 0 means never
+	alive     []bool
+	quiet     []bool // the other host's heartbeats are 100 ms overdue; at 150 ms it counts as dead
+	// These two hold boot numbers of the other host. This host drops late heartbeats from a process that is known to have crashed
+	// (crashedBoot), and from a process that is older than the one that it has last heard (acceptedBoot).
+	crashedBoot  []uint64
 	acceptedBoot []uint64
 
 	// heartbeatsTo is false if heartbeats to the other host are blocked. l2To is false if all traffic is blocked, including ARP.
@@ -80,8 +81,8 @@ func (h *simHost) vipState(v VIP) *vipState {
 	panic("no VIP " + v.Name)
 }
 
-// clock returns the time on the host's own monotonic clock, which has its own offset and drift. kernelNow is the simulated time without the
-// periods in which the host was frozen.
+// clock returns the time on the host's own monotonic clock, which has its own offset and drift. The clock stands still during a freeze,
+// because kernelNow leaves out that time.
 func (h *simHost) clock() time.Time {
 	elapsed := time.Duration(float64(h.kernelNow()) * h.clockRate)
 	return time.Unix(0, 0).Add(h.clockOffset + elapsed)

@@ -172,17 +172,18 @@ local function assert_rebinds_on_failure(cookie)
     local gateway, clients = gateway_with_sessions({ cookie = cookie }, 3, 90)
     request_from_each(gateway, clients, { ["10.0.0.2:80"] = true }) -- this peer fails
     assert.is_nil(assert_nobody_moves(gateway, clients)["10.0.0.2:80"]) -- the peer works again, but no session returns to it
-    -- Block another peer for one round of requests, in two ways. A `full` peer is only at its concurrency limit. That is no failure, so its
-    -- sessions return afterwards. A blocked peer that is not full counts as ejected, so its sessions leave for good.
+    -- Make another peer unavailable for one round of requests, first with the flag `full` and then without it. A full peer has only
+    -- reached its concurrency limit. That is no failure, so its sessions must return afterwards. Without the flag, the peer counts as
+    -- ejected, so its sessions must leave for good.
     local peer = gateway.known["10.0.0.1:80"]
-    for _, full in ipairs({ true, false }) do
+    for _, is_only_full in ipairs({ true, false }) do
         peer.blocked = true
-        peer.full = full
+        peer.full = is_only_full
         request_from_each(gateway, clients)
         peer.blocked = false
         local count = request_from_each(gateway, clients)
         local sessions_returned = count["10.0.0.1:80"] ~= nil
-        assert.equal(full, sessions_returned)
+        assert.equal(is_only_full, sessions_returned)
     end
     return gateway
 end
@@ -390,23 +391,23 @@ describe("affinity persistent", function()
 end)
 
 -- A binding is the entry in the shared dict that ties a client IP to its peer. A client without a binding gets a peer by the hash of its
--- IP. The timeout tests bind all clients to two peers, and then add four more. So a request to the new peer 10.0.0.6 shows that a binding
--- has expired.
+-- IP.
 describe("affinity by address", function()
     it("ends when the client was idle for the timeout, and not before", function()
+        -- Bind all clients to two peers, and then add four more. A request to the new peer 10.0.0.6 then shows that a binding has expired.
         local gateway, clients = gateway_with_sessions(MODES.address, 2, 60)
         gateway.push(pods(6))
         for _ = 1, 10 do
             gateway.now = gateway.now + 599
             assert.is_nil(assert_nobody_moves(gateway, clients)["10.0.0.6:80"])
         end
-        -- To save writes, a request renews its binding only if the last write was at least 600 / 16 = 37.5 seconds ago. So the next
-        -- request, after 30 seconds, renews nothing. The client must still keep its peer for the full timeout after that request.
+        -- To save writes, a request renews its binding at most every 37.5 seconds, which is a 16th of the timeout. So a request after
+        -- only 30 seconds renews nothing. The client must still keep its peer for the full timeout after that request.
         gateway.now = gateway.now + 30
         request_from_each(gateway, clients)
         gateway.now = gateway.now + 599
         assert_nobody_moves(gateway, clients)
-        gateway.now = gateway.now + 600 + 38 -- a binding lasts for the timeout plus those 37.5 seconds
+        gateway.now = gateway.now + 600 + 38 -- to make up for that, a binding lasts for the timeout plus 37.5 seconds
         assert.is_truthy(request_from_each(gateway, clients)["10.0.0.6:80"])
     end)
 

@@ -139,8 +139,8 @@ func TestLosses(t *testing.T) {
 		name       string
 		sinceFault time.Duration // the time from the fault to the deletion
 		noFault    bool
-		from       int // the range of apps to delete, out of 40
-		to         int
+		from       int // the first app to delete; 0 in all cases
+		to         int // the end of the deleted range, so 21 deletes 21 of the 40 apps
 		wantHeld   bool
 	}{
 		{name: "all, while healthy", noFault: true, to: 40},
@@ -269,8 +269,8 @@ func TestNewObjectsAreServedDuringAHold(t *testing.T) {
 	s.expectServed(41, 85) // one more app with two endpoints, and three more endpoints in app 35
 	s.addApp(3)            // App 3 returns to the cluster. It was being held, so the served counts do not change.
 	s.expectServed(41, 85)
-	// Held is the net drop of each count, and not the number of held objects. The cluster had 40 apps, and has 12: the apps 30 to 39, app 50
-	// and app 3.
+	// The filter holds 29 apps, but Held does not count them. It compares the cluster's size before the loss with its current size. The
+	// cluster had 40 apps, and has 12: the apps 30 to 39, app 50 and app 3.
 	const wantHeld = 40 - 12
 	if got := s.filter.Report().Held().Routes; got != wantHeld {
 		t.Errorf("%d routes are held, want %d", got, wantHeld)
@@ -278,7 +278,7 @@ func TestNewObjectsAreServedDuringAHold(t *testing.T) {
 	s.removeApps(36, 40) // The fault is still recent, so these deletions are held too.
 	s.expectServed(41, 85)
 	s.advance(time.Hour)
-	// A full listing of the cluster, long after the fault, confirms the deletions.
+	// A full listing of the cluster began a minute ago. That is long after the fault, so the listing confirms the deletions.
 	s.health.LastListingStart = s.now.Add(-time.Minute)
 	s.expectServed(8, 2*8+3) // The hold is over. Eight apps remain, and app 35 has three extra endpoints.
 }
@@ -302,8 +302,6 @@ func TestHoldDoesNotRestoreOldDeletions(t *testing.T) {
 	}
 }
 
-// In the names of the subtests, a "reading" is a full listing of the cluster, and "in good order" means that there was no recent fault. The
-// test simulates a listing by setting health.LastListingStart.
 func TestHowAHoldEnds(t *testing.T) {
 	startHold := func(t *testing.T, deletedApps int) *scenario {
 		s := newScenario(t, 40)
@@ -348,6 +346,8 @@ func TestHowAHoldEnds(t *testing.T) {
 		s.expectServed(0, 0)
 		expectReleased(t, s, Accepted)
 	})
+	// A "reading" is a full listing of the cluster, which the tests simulate by setting LastListingStart. "In good order" means that there was
+	// no recent fault.
 	t.Run("confirmed by a complete reading in good order", func(t *testing.T) {
 		s := startHold(t, 30)
 		s.advance(faultWindow + time.Second)
@@ -465,6 +465,7 @@ func TestInvariantsUnderRandomChanges(t *testing.T) {
 		for range rapid.IntRange(1, 40).Draw(r, "steps") {
 			now = now.Add(time.Duration(rapid.IntRange(1, 20_000).Draw(r, "ms")) * time.Millisecond)
 			app := rapid.IntRange(0, 29).Draw(r, "at")
+			// Each step takes one random action. Deletions have two of the eight numbers, so they are twice as likely as each other action.
 			switch rapid.IntRange(0, 7).Draw(r, "what") {
 			case 0, 1:
 				c.removeApps(app, min(30, app+rapid.IntRange(1, 30).Draw(r, "many")))

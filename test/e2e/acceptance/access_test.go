@@ -41,14 +41,16 @@ func TestSourceRanges(t *testing.T) {
 			[]string{allow, "2001:db8::/32,192.0.2.7"},
 			map[string]string{"2001:db8::1": "200 echo", "2001:db9::1": "403", "192.0.2.7": "200 echo", "192.0.2.8": "403"},
 		},
-		"everybody":        {[]string{white, "0.0.0.0/0,::/0"}, map[string]string{"18.1.0.1": "200 echo", "2001:db8::1": "200 echo"}},
-		"one family":       {[]string{allow, "0.0.0.0/0"}, map[string]string{"18.1.0.1": "200 echo", "2001:db8::1": "403"}},
+		"everybody":  {[]string{white, "0.0.0.0/0,::/0"}, map[string]string{"18.1.0.1": "200 echo", "2001:db8::1": "200 echo"}},
+		"one family": {[]string{allow, "0.0.0.0/0"}, map[string]string{"18.1.0.1": "200 echo", "2001:db8::1": "403"}},
+		// If an Ingress has both names of the allow-list, only the newer one counts.
 		"the newer name":   {[]string{allow, "10.0.0.0/8", white, "11.0.0.0/8"}, map[string]string{"10.0.0.1": "200 echo", "11.0.0.1": "403"}},
 		"one broken entry": {[]string{allow, "10.0.0.0/8, 11.0.0/8"}, map[string]string{"10.0.0.1": "503", "127.0.0.1": "503"}},
 		"an empty list":    {[]string{allow, ""}, map[string]string{"10.0.0.1": "503"}},
 		"a broken one beside a good one": {
 			[]string{allow, "10.0.0.0/8", deny, "nobody"}, map[string]string{"10.0.0.1": "503", "11.0.0.1": "503"},
 		},
+		// The redirect to HTTPS comes first, so even a client outside the list gets it.
 		"behind the redirect to https": {
 			[]string{allow, "10.0.0.0/8", "force-ssl-redirect", "true"}, map[string]string{"10.0.0.1": "308", "11.0.0.1": "308"},
 		},
@@ -196,13 +198,15 @@ func TestExplainSourceRanges(t *testing.T) {
 			g := startGateway(t, extra)
 			g.apply(join(g.service("echo"),
 				ingress("guarded", "guarded.test", "/", "Prefix", "echo", annotations("allowlist-source-range", "10.0.0.0/8, 2001:db8::/32"))))
-			// The last two cases come from 127.0.0.9. If that client is a trusted proxy, the list applies to the last address in its X-Forwarded-For
-			// header. Otherwise, the list applies to 127.0.0.9 itself.
+			// The last two cases come from 127.0.0.9, with an X-Forwarded-For header. If 127.0.0.9 is not a trusted proxy, the list applies to that
+			// address itself. If it is trusted, the list applies to the last address in the header.
+			//
+			// An expected result such as "!127.0.0.9" means that explain must reject the request and name this address. A result without "!" means
+			// that the request is allowed, and its text is ignored.
 			wantForAllowedHeader, wantForDeniedHeader := "!127.0.0.9", "!127.0.0.9"
 			if extra == trustLoopbackProxies {
 				wantForAllowedHeader, wantForDeniedHeader = "", "!11.0.0.1"
 			}
-			// If want is "!address", that address must be rejected. Any other value means that the request is allowed.
 			for _, c := range []struct{ client, header, want string }{
 				{"10.0.0.1", "", "10.0.0.1"}, {"11.0.0.1", "", "!11.0.0.1"}, {"2001:db8::1", "", ""}, {"2001:db9::1", "", "!2001:db9::1"},
 				{"", "", "!192.0.2.1"},                              // the command's default client

@@ -21,13 +21,7 @@ import (
 )
 
 // TestBalancing covers how requests reach a backend: affinity, hashing, body limits, retries and TLS. The cases share one gateway, and each
-// replaces the manifests of the previous case. A label such as S01 only identifies a case. The cases use these helpers:
-//   - ingress takes a name, host, path, path type and Service. annotations takes pairs of ingress-nginx names and values.
-//   - A pod is an echo server. response.Echo holds its name and the request that it received. endpoint("pod1", "") describes such a
-//     pod for an EndpointSlice.
-//   - g.expectResponse(url, "200 pod1") expects this status from this pod.
-//   - In a manifest, @port(NAME) stands for the port of the echo server NAME, and g.expand fills it in.
-//   - g.resetManifests removes all manifests, and returns nginx's reload count.
+// replaces the manifests of the previous case. A label such as S01 only identifies a case.
 func TestBalancing(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
@@ -55,6 +49,7 @@ func (g *gateway) serviceWithPods(name string, extraMetadata string, pods ...str
 			name, extraMetadata),
 	}
 	for _, pod := range pods {
+		// Each pod is an echo server. endpoint describes it with the placeholders @address(NAME) and @port(NAME), which g.expand fills in.
 		all = append(all, endpointSlice(name+"-"+pod, name, g.expand(endpoint(pod, ""))))
 	}
 	return join(all...)
@@ -90,17 +85,19 @@ func (g *gateway) startStickySession(t *testing.T, url string) (*http.Cookie, st
 	}
 	for range 10 {
 		again := g.getWithCookie(url, c)
+		// Echo is the echo server's report: its own name, and the request that it has received.
 		if again.Echo.Name != first.Echo.Name {
 			t.Fatalf("the cookie of %s leads to %q", first.Echo.Name, again.Echo.Name)
 		}
 		if other := cookieOf(t, again); other != nil {
-			t.Fatalf("a new cookie %v for one that is good", other)
+			t.Fatalf("the gateway replaced a valid cookie with %v", other)
 		}
 	}
 	return c, first.Echo.Name
 }
 
 func testStickyCookie(t *testing.T, g *gateway) {
+	// ingress takes a name, host, path, path type and Service. annotations takes pairs of ingress-nginx names and values.
 	g.apply(join(ingress("one", "h.test", "/shop", "Prefix", "svc", annotations("affinity", "cookie", "load-balance", "random")),
 		g.serviceWithPods("svc", "", "pod1")))
 	c, _ := g.startStickySession(t, "http://h.test/shop/cart")
@@ -125,7 +122,7 @@ func testStickyCookie(t *testing.T, g *gateway) {
 		}
 	}
 	if len(seen) != 3 {
-		t.Errorf("80 new clients met the pods %v, want all three", seen)
+		t.Errorf("80 new clients reached the pods %v, want all three", seen)
 	}
 }
 
@@ -239,12 +236,12 @@ metadata: {name: svc}
 spec: {clusterIP: 127.0.0.1, ports: [{name: web, port: @port(cluster)}]}
 `)
 	// The Service's port number is the echo server's, so the Ingress refers to the port by its name.
-	ingressWith := func(more ...string) string {
-		return strings.ReplaceAll(ingress("one", "h.test", "/", "Prefix", "svc", more...), "{number: 80}", "{name: web}")
+	ingressWith := func(extraFields ...string) string {
+		return strings.ReplaceAll(ingress("one", "h.test", "/", "Prefix", "svc", extraFields...), "{number: 80}", "{name: web}")
 	}
 	pod := endpointSlice("s1", "svc", g.expand(endpoint("pod1", "")))
 	g.apply(join(ingressWith(), service, pod))
-	g.expectResponse("http://h.test/", "200 pod1")
+	g.expectResponse("http://h.test/", "200 pod1") // the status, and the echo server that must respond
 	g.apply(join(ingressWith(annotations("service-upstream", "true")), service, pod))
 	g.expectResponse("http://h.test/", "200 cluster")
 	g.apply(join(ingressWith(annotations("service-upstream", "false")), service, pod))
@@ -257,8 +254,8 @@ func TestServiceUpstreamSetting(t *testing.T) {
 	g := startGateway(t, "", "HEADGATE_UPSTREAMS_SERVICEUPSTREAM=true")
 	const service = "apiVersion: v1\nkind: Service\nmetadata: {name: svc}\nspec: {clusterIP: 127.0.0.1, ports: [{name: web, " +
 		"port: @port(cluster)}]}\n"
-	ingressWith := func(name string, more ...string) string {
-		return strings.ReplaceAll(ingress(name, name+".test", "/", "Prefix", "svc", more...), "{number: 80}", "{name: web}")
+	ingressWith := func(name string, extraFields ...string) string {
+		return strings.ReplaceAll(ingress(name, name+".test", "/", "Prefix", "svc", extraFields...), "{number: 80}", "{name: web}")
 	}
 	g.apply(join(ingressWith("usual"), ingressWith("pods", annotations("service-upstream", "false")), service,
 		endpointSlice("s1", "svc", g.expand(endpoint("pod1", "")))))
@@ -349,14 +346,14 @@ func testUpstreamVhost(t *testing.T, g *gateway) {
 	rule := func(name, vhost string, more ...string) string {
 		return ingress(name, name+".test", "/", "Prefix", "echo", annotations(append([]string{"upstream-vhost", vhost}, more...)...))
 	}
-	reloadsBefore := g.resetManifests()
+	reloadsBefore := g.resetManifests() // removes the previous case's manifests, and returns nginx's reload count
 	g.apply(join(rule("fixed", "upstreamvhost.bar.com"), rule("named", "$service_name.$namespace.svc:$service_port"),
 		rule("bad", "$remote_addr"),
 		ingress("usual", "usual.test", "/", "Prefix", "echo"), g.service("echo")))
 	for name, want := range map[string]string{"fixed": "upstreamvhost.bar.com", "named": "echo.default.svc:80", "usual": "usual.test"} {
 		response := g.expectResponse("http://"+name+".test/x?y=z", "200 echo")
 		if response.Echo.Host != want || response.Echo.URI != "/x?y=z" {
-			t.Errorf("the peer of %s was asked for %q, %q, want %q", name, response.Echo.Host, response.Echo.URI, want)
+			t.Errorf("the backend of %s got the host %q and the URI %q, want the host %q", name, response.Echo.Host, response.Echo.URI, want)
 		}
 		_, port, _ := net.SplitHostPort(g.HTTP)
 		expectBackendHeaders(t, response, map[string]string{
@@ -376,10 +373,10 @@ func testUpstreamVhost(t *testing.T, g *gateway) {
 	}
 	g.apply(join(rule("fixed", "other.bar.com"), g.service("echo")))
 	if response := g.expectResponse("http://fixed.test/", "200 echo"); response.Echo.Host != "other.bar.com" {
-		t.Errorf("the peer was asked for %q", response.Echo.Host)
+		t.Errorf("the backend got the host %q, want the new value", response.Echo.Host)
 	}
 	if again := g.reloadCount(); again != after {
-		t.Errorf("another host caused %v reloads", again-after)
+		t.Errorf("changing upstream-vhost caused %v reloads, want none", again-after)
 	}
 }
 
@@ -460,8 +457,8 @@ func testRetries(t *testing.T, g *gateway) {
 		}
 		return counted
 	}
-	// expectStatuses requires each wanted status at least once, and no other status. Only 200 means that the failed tries were retried. 200
-	// and 502 together mean that they were not.
+	// expectStatuses requires each wanted status at least once, and no other status. Some of the 20 requests go to the bad pod first. If they
+	// are retried, all responses have the status 200. If they are not, some have 502.
 	expectStatuses := func(what string, got map[int]int, want ...int) {
 		t.Helper()
 		for _, status := range want {
@@ -471,7 +468,7 @@ func testRetries(t *testing.T, g *gateway) {
 			delete(got, status)
 		}
 		if len(got) > 0 {
-			t.Errorf("%s: besides %v there are %v", what, want, got)
+			t.Errorf("%s: want only the statuses %v, but also got %v", what, want, got)
 		}
 	}
 	// Nothing listens at this address. A request that was never sent can be retried with any method.
@@ -485,6 +482,7 @@ func testRetries(t *testing.T, g *gateway) {
 	expectStatuses("POST, a pod that hangs up", statuses(http.MethodPost), http.StatusOK, http.StatusBadGateway)
 	applyWithBadPod(closingBackend, annotations("proxy-next-upstream", "error timeout non_idempotent"))
 	expectStatuses("POST, allowed", statuses(http.MethodPost), http.StatusOK)
+	// With retries turned off, or with a limit of one attempt, not even a GET is retried.
 	applyWithBadPod(closingBackend, annotations("proxy-next-upstream", "off"))
 	expectStatuses("GET, never", statuses(http.MethodGet), http.StatusOK, http.StatusBadGateway)
 	applyWithBadPod(closingBackend, annotations("proxy-next-upstream-tries", "1"))
@@ -518,7 +516,7 @@ func testServiceAlgorithms(t *testing.T, g *gateway) {
 func (g *gateway) startTLSBackend(name, host string) (address, ca string) {
 	g.t.Helper()
 	server := httptest.NewUnstartedServer(newEcho(name))
-	// Generate the certificate with tlsSecret. decode then extracts the certificate or the key from that Secret's manifest.
+	// tlsSecret generates a certificate and its key, but returns them inside a manifest. decode extracts one of them, such as "tls.crt".
 	secret := tlsSecret(g.t, "unused", host, host) // the Secret is never applied, so its name does not matter
 	decode := func(key string) []byte {
 		_, rest, _ := strings.Cut(secret, key+": ")
@@ -554,6 +552,7 @@ func testBackendTLSVerification(t *testing.T, g *gateway) {
 	}
 	verify := []string{"proxy-ssl-secret", "default/peers", "proxy-ssl-verify", "on"}
 	applyAndExpect("200 pod1", secret(ca), verify...)
+	// Verification fails with the wrong CA, and with the wrong hostname.
 	applyAndExpect("502", secret(otherCA), verify...)
 	applyAndExpect("502", secret(ca), append(verify, "proxy-ssl-name", "another.name")...)
 	applyAndExpect("200 pod1", secret(otherCA), "proxy-ssl-verify", "on") // proxy-ssl-verify has no effect without proxy-ssl-secret

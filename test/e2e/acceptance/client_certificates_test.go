@@ -25,22 +25,21 @@ func verifyingIngress(host string, pairs ...string) string {
 	return tlsIngress(host, append(pairs, "auth-tls-secret", "default/ca")...)
 }
 
-// This test covers mutual TLS through the auth-tls-* annotations. Each host has another configuration.
-// The client "good" has a valid certificate, "revoked" has one that is revoked near the end, and "stranger" has one from another CA. A
-// client without an acceptable certificate normally gets 400.
-//
-// issueCertificate(t, issuer, commonName) creates a certificate, or a root CA if issuer is nil. The last argument of caSecret is a
-// certificate to revoke, or nil. g.requestOverTLS(client, target, statuses...) checks that the response has one of the given statuses.
+// This test covers mutual TLS through the auth-tls-* annotations. Each host has another configuration. A client without an acceptable
+// certificate normally gets 400.
 func TestClientCertificates(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
-	// Both CAs have the same name on purpose. nginx uses only the names of the CAs to decide whether a TLS session may be resumed, so equal
-	// names are the hard case for the tests of sessions below.
+	// issueCertificate takes the issuer, or nil for a root CA, and a common name.
+	//
+	// Both CAs have the same name on purpose. nginx compares only the names of the CAs when it decides whether a TLS session may be resumed.
+	// So equal names are the hardest case for the subtests that resume a session on another host.
 	ca, otherCA := issueCertificate(t, nil, "ca"), issueCertificate(t, nil, "ca")
 	good := tlsClient{certificate: issueCertificate(t, ca, "b")}
-	revoked := tlsClient{certificate: issueCertificate(t, ca, "c")}
+	revoked := tlsClient{certificate: issueCertificate(t, ca, "c")} // stays valid until the subtest about revocation
 	stranger := tlsClient{certificate: issueCertificate(t, otherCA, "b")}
 	longHostname := strings.Repeat(strings.Repeat("x", 61)+".", 4) + "test" // 252 characters, close to the DNS limit of 253
+	// The last argument of caSecret is a certificate to revoke, or nil.
 	manifestsWithoutCA := join(g.service("echo"), caSecret(t, "other", otherCA, nil), tlsIngress("open.test"),
 		verifyingIngress("on.test", "server-alias", "alias.test"), verifyingIngress(longHostname),
 		tlsIngress("other.test", "auth-tls-secret", "other"),
@@ -92,6 +91,7 @@ func TestClientCertificates(t *testing.T) {
 	})
 	g.subtest("other hosts ask for no certificate", func(t *testing.T) {
 		for _, host := range []string{"open.test", "off.test", "own.wild.test", "a.b.wild.test"} {
+			// requestOverTLS accepts any of the statuses that it is given.
 			if g.requestOverTLS(good, host, 200, 404).certificateRequested { // a.b.wild.test gets 404, because a wildcard covers only one label
 				t.Errorf("%s asks", host)
 			}
@@ -128,9 +128,11 @@ func TestClientCertificates(t *testing.T) {
 		g.requestOverTLS(deep, "deep.test", 200)
 	})
 	g.subtest("explain", func(*testing.T) { g.explainSays("https://on.test/", "requires a client certificate") })
-	// Over plain HTTP, a client has no certificate, and forged headers must not stand in for one. A path that requires a certificate is
-	// redirected to HTTPS (308), or gets 400 if it is not redirected. Only the paths of the Ingresses "clear" and "solver" are served, because
-	// those Ingresses ask for no certificate themselves, and are not redirected.
+	// Over plain HTTP, a client has no certificate, and forged headers must not stand in for one. So a path that requires a certificate is
+	// redirected to HTTPS (308), or gets 400 if it has no redirect.
+	//
+	// The Ingresses "clear" and "solver" are the exceptions. They inherit the verification only over HTTPS, and are not redirected, so their
+	// paths are served.
 	g.subtest("http", func(*testing.T) {
 		for target, want := range map[string]string{
 			"on.test/": "308", "on.test/clear": "200 echo", "on.test/.well-known/acme-challenge/token": "200 echo",
@@ -150,8 +152,9 @@ func TestClientCertificates(t *testing.T) {
 		}
 	})
 	g.subtest("variables show only a certificate that the route has checked", func(t *testing.T) {
-		// Both hosts redirect to "/$ssl_client_verify". Both requests use the SNI checked.test, so the handshake verifies the certificate. Only
-		// the redirect of checked.test may show SUCCESS. The request for variables.test may also be rejected with 421.
+		// Both hosts redirect to "/$ssl_client_verify", but only checked.test asks for client certificates. The client makes a verified handshake
+		// with checked.test, and then requests each host. variables.test must not show SUCCESS. It can redirect without that word, or reject the
+		// request with 421.
 		for host, want := range map[string]bool{"checked.test": true, "variables.test": false} {
 			to := g.requestOverTLS(tlsClient{certificate: good.certificate, sni: "checked.test"}, host, 302, 421).Header.Get("Location")
 			if strings.Contains(to, "SUCCESS") != want {
@@ -247,8 +250,8 @@ func TestCiphersOfOneHost(t *testing.T) {
 		tlsIngress("server.test", "ssl-ciphers", cbcThenGCM),
 		tlsIngress("client.test", "ssl-ciphers", cbcThenGCM, "ssl-prefer-server-ciphers", "false"),
 		tlsIngress("wrong.test", "ssl-ciphers", "NO-SUCH-CIPHER"), verifyingIngress("guarded.test", "ssl-ciphers", "NO-SUCH-CIPHER")))
-	// headgate needs some time to find out which cipher lists nginx rejects. Even during that time, a client without a certificate must not
-	// get 200.
+	// headgate needs some time to find out which cipher lists nginx rejects, and guarded.test may respond with 404 or 503 until then. A client
+	// without a certificate must never get 200.
 	g.requestOverTLS(tlsClient{}, "guarded.test", 400, 404, 503)
 	g.awaitProblem("wrong.test", "ConfigRejected", "no cipher match")
 	offering := func(ciphers ...uint16) tlsClient { return tlsClient{version: tls.VersionTLS12, ciphers: ciphers} }

@@ -22,18 +22,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// startWithConfigMap starts a gateway that takes settings from an ingress-nginx ConfigMap. The ConfigMap is empty at first,
-// but must exist, because a new gateway serves nothing without it. extra is further YAML for headgate.yaml.
-//
-// The tests in this file also use these helpers:
-//   - echoIngress(name, annotation, value, ...) routes <name>.test to the backend "echo". ingress takes a name, host, path,
-//     path type and Service. The Ingresses named "own" have annotations that override the ConfigMap.
-//   - A label such as E08 in the name of a subtest only identifies that subtest.
-//   - g.applyAuth applies manifests together with the Services of the backends "echo" and "auth".
-//   - g.expectResponse(url, "200 echo", headers...) expects this status and backend. In the response, Header holds the headers
-//     that the client got, and Echo.Header holds those that the backend "echo" got.
-//   - Request headers control the backend "auth". "Verdict: 200" sets its status (401 by default), and "Reply: Name: value"
-//     adds a response header.
+// startWithConfigMap starts a gateway that takes settings from an ingress-nginx ConfigMap. The ConfigMap is empty at first, but must exist,
+// because a new gateway serves nothing without it. extra is further YAML for headgate.yaml.
 func startWithConfigMap(t *testing.T, extra string) *gateway {
 	t.Helper()
 	files := map[string]string{"nginx.yaml": entries{}.asConfigMap("nginx")}
@@ -88,12 +78,17 @@ func TestConfigMapRestrictions(t *testing.T) {
 	t.Parallel()
 	g := startWithConfigMap(t, "useForwardedHeaders: true\ntrustedProxies: [127.0.0.0/8]")
 	auth := g.startAuthServer("auth", httptest.NewServer)
+	// applyAuth applies manifests, together with the Services of the backends "echo" and "auth". echoIngress takes a name and pairs of
+	// annotation names and values, and routes <name>.test to "echo". ingress takes a name, host, path, path type and Service.
+	//
+	// Throughout this file, the Ingress "own" has annotations that override the ConfigMap.
 	g.applyAuth(echoIngress("plain"), echoIngress("own", "allowlist-source-range", "192.0.2.0/24", "enable-global-auth", "false"),
 		echoIngress("wide", "configuration-snippet", "allow all; add_header X-Snippet yes;"),
 		ingress("free", "plain.test", "/noauth", "Prefix", "echo"))
 	const plain, own = "http://plain.test/", "http://own.test/"
 	const from = "X-Forwarded-For: " // sets the client IP, because the test connects from a trusted proxy address
 
+	// A label such as E08 only identifies a subtest.
 	g.subtest("E08 global-block", func(t *testing.T) {
 		g.setConfigMap(
 			entries{"block-cidrs": "192.0.2.7, 2001:db8::/32", "block-user-agents": `~*badbot,"Exact One"`, "block-referers": `~spam\.example`})
@@ -104,7 +99,8 @@ func TestConfigMapRestrictions(t *testing.T) {
 			g.expectResponse("https://unknown.test/", "403", header)
 		}
 		g.expectResponse(own, "403", from+"192.0.2.7")
-		// These headers only resemble the blocked ones. A quoted user agent must match as a whole, and "~" is case-sensitive.
+		// These headers only resemble the blocked ones. A quoted user agent must match as a whole, and "~" is case-sensitive. "200 echo" expects
+		// status 200 from the backend "echo".
 		g.expectResponse(own, "200 echo", from+"192.0.2.8", "User-Agent: Exact One more", "Referer: http://SPAM.example/")
 		g.expectContains(g.Output("explain", plain, "--client", "192.0.2.7"), "403", "block-cidrs")
 
@@ -139,6 +135,7 @@ func TestConfigMapRestrictions(t *testing.T) {
 		g.setConfigMap(entries{"allow-snippet-annotations": "false", "server-snippet": "location /metrics { deny all; }"})
 		g.expectResponse(plain+"metrics", "403")
 		g.expectResponse(plain, "200 echo")
+		// The snippet of wide.test would add X-Snippet, but snippet annotations are turned off.
 		g.expectHeaderValues(g.mustRequest(httpclient.Request{URL: "http://wide.test/"}).Header, entries{"X-Snippet": ""})
 	})
 	g.subtest("A10 global-auth", func(t *testing.T) {
@@ -152,7 +149,9 @@ func TestConfigMapRestrictions(t *testing.T) {
 		})
 		g.expectResponse(plain, "401")
 		g.expectResponse(plain+"noauth", "200 echo")
-		// The backend gets X-User from the authentication server. The client's look-alike X_User must be removed.
+		// Request headers control the fake authentication server "auth". "Verdict: 200" sets its status, which is 401 by default, and "Reply"
+		// adds a header to its response. The backend must get X-User from that response, and must not get the client's look-alike X_User.
+		// Echo.Header holds the headers that the backend has received.
 		g.expectHeaderValues(g.expectResponse(plain, "200 echo", "Verdict: 200", "Reply: X-User: ann", "X_User: bob").Echo.Header,
 			entries{"X-User": "ann", "X_User": ""})
 		if asked := auth.Last(); asked == nil || asked.Method != http.MethodPost || asked.Header.Get("X-Site") != "plain.test" {
@@ -210,10 +209,11 @@ func TestConfigMapClientAddress(t *testing.T) {
 	// The test connects from 127.0.0.1, which is outside the trusted range, so both kinds of headers are ignored.
 	g.setConfigMap(entries{"use-proxy-protocol": "true", "use-forwarded-headers": "true", "proxy-real-ip-cidr": "192.168.0.0/16"})
 	g.expectHeaderValues(g.requestViaLoadBalancer(g.HTTP, v1+"443\r\n", forwardingHeaders...), forwarded("127.0.0.1", httpPort, "http"))
-	// Without the PROXY protocol, the client IP comes from a header: X-Forwarded-For in the first configuration, and CF-Connecting-IP in the
-	// second.
+	// Without the PROXY protocol, the client IP comes from X-Forwarded-For. compute-full-forwarded-for appends the connection's own address to
+	// that header. The scheme comes from X-Forwarded-Proto, and implies the port 443.
 	g.setConfigMap(entries{"use-forwarded-headers": "true", "compute-full-forwarded-for": "true"})
 	g.expectHeaderValues(g.requestViaLoadBalancer(g.HTTP, "", forwardingHeaders...), forwarded("203.0.113.1, 127.0.0.1", "443", "https"))
+	// Here the client IP comes from CF-Connecting-IP, and X-Forwarded-Proto is ignored.
 	g.setConfigMap(entries{"enable-real-ip": "true", "forwarded-for-header": "CF-Connecting-IP"})
 	g.expectHeaderValues(g.requestViaLoadBalancer(g.HTTP, "", forwardingHeaders...), forwarded("203.0.113.2", httpPort, "http"))
 }
@@ -227,7 +227,8 @@ func TestConfigMapHeaders(t *testing.T) {
 	token := "Authorization: " + strings.Repeat("t", 12<<10) // 12 KiB: too large for the default header buffers, but not for 16k
 	g.expectResponse("http://plain.test/", "400", token)
 	const odd = `a"; } \ {` // would break nginx.conf if it were not escaped
-	// The ConfigMap "out" holds headers for the responses, and the ConfigMap "in" holds headers for the requests to the backend.
+	// The ConfigMap "out" holds headers for the responses, and the ConfigMap "in" holds headers for the requests to the backend. In their
+	// values, $literal_dollar stands for a dollar sign.
 	g.setConfigMap(entries{
 		"large-client-header-buffers": "4 16k", "enable-underscores-in-headers": "true", "add-headers": "default/out",
 		"proxy-set-headers": "default/in",
@@ -344,6 +345,7 @@ func TestConfigMapDefaults(t *testing.T) {
 		g.expectContains(g.Output("status"), "default/nginx changes maxBodySize")
 		g.expectContains(g.Output("render"), "proxy_buffer_size 64k;")
 		g.expectContains(g.Output("explain", "http://a.test/", "--manifests", g.Manifests), "/app")
+		// The gateway already serves these manifests, so diff must find no change, and no new or resolved problem.
 		g.expectContains(g.Output("diff", "-o", "json", "--manifests", g.Manifests), `"pushes": []`, `"reloads": []`, `"new": []`, `"gone": []`)
 		// Compare the running configuration with a folder that has another ConfigMap. Its value "soon" is invalid.
 		other := t.TempDir()

@@ -18,16 +18,7 @@ import (
 // coreCases returns the test cases for basic Ingress behaviour. They run one after another against one gateway, and each replaces the
 // manifests of the previous case, so leftover state would make them fail.
 //
-// A label such as P01 only identifies a case. The cases use these helpers from other files:
-//   - ingress(name, host, path, pathType, service, extras...) returns an Ingress of the class "edge", for port 80 of the Service.
-//   - The extras are annotations(name, value, ...), tlsSection(secretName, hosts...), created(timestamp), or any line of YAML.
-//     A line that starts with "spec:" goes into the spec, and other lines go into the metadata.
-//     annotations adds the prefix nginx.ingress.kubernetes.io/ to each name.
-//   - g.service("a") starts an echo backend named a, and returns the manifests of its Service. Port 80 has the name "web".
-//   - tlsSecret(t, secretName, commonName, hosts...) returns a Secret with a new certificate.
-//   - g.apply(join(manifests...)) replaces all manifests, and waits until they are in effect.
-//   - g.expectResponse(url, "200 a", headers...) expects status 200 from the backend a. The response's field Echo is the
-//     request that the backend received.
+// A label such as P01 only identifies a case.
 func coreCases() map[string]func(*testing.T, *gateway) {
 	return map[string]func(*testing.T, *gateway){
 		"P01 a prefix matches whole path elements":                 testPrefixMatchesWholeSegments,
@@ -75,8 +66,12 @@ func TestCore(t *testing.T) {
 
 func testPrefixMatchesWholeSegments(_ *testing.T, g *gateway) {
 	for _, pathType := range []string{"Prefix", "ImplementationSpecific"} {
+		// ingress takes a name, host, path, path type and Service. The Ingress has the class "edge", and uses port 80 of the Service.
+		//
+		// g.service starts an echo backend, and returns the manifests of its Service, in which port 80 is named "web". g.apply replaces all
+		// manifests, and waits until they are in effect.
 		g.apply(join(ingress("one", "h.test", "/aaa", pathType, "echo"), g.service("echo")))
-		g.expectResponse("http://h.test/aaa", "200 echo")
+		g.expectResponse("http://h.test/aaa", "200 echo") // the status, and the backend that must respond
 		g.expectResponse("http://h.test/aaa/", "200 echo")
 		g.expectResponse("http://h.test/aaa/cccc", "200 echo")
 		g.expectResponse("http://h.test/aaacccc", "404")
@@ -98,8 +93,10 @@ func testExactAndPrefixOfSamePath(_ *testing.T, g *gateway) {
 func testLongestPrefixWins(_ *testing.T, g *gateway) {
 	g.apply(join(
 		ingress("acme", "h.test", "/.well-known/acme/challenge", "Prefix", "a"),
+		// annotations takes pairs of names and values, and adds the prefix nginx.ingress.kubernetes.io/ to each name.
 		ingress("rest", "h.test", "/", "Prefix", "b", annotations("rewrite-target", "/new/backend")),
 		g.service("a"), g.service("b")))
+	// Echo is the request that the backend has received.
 	if response := g.expectResponse("http://h.test/.well-known/acme/challenge", "200 a"); response.Echo.URI != "/.well-known/acme/challenge" {
 		g.t.Errorf("the challenge was rewritten to %q", response.Echo.URI)
 	}
@@ -163,6 +160,7 @@ func testRuleWithoutHost(_ *testing.T, g *gateway) {
 
 func testDefaultBackend(_ *testing.T, g *gateway) {
 	g.apply(join(
+		// An extra argument of ingress is a line of YAML. It goes into the spec if it starts with "spec:", and otherwise into the metadata.
 		ingress("one", "h.test", "/api", "Prefix", "api", "spec:defaultBackend: {service: {name: x, port: {number: 80}}}"),
 		g.service("api"), g.service("x")))
 	g.expectResponse("http://h.test/api", "200 api")
@@ -180,10 +178,12 @@ spec: {ingressClassName: edge, defaultBackend: {service: {name: x, port: {name: 
 
 func testHTTPSRedirects(t *testing.T, g *gateway) {
 	g.apply(join(
+		// tlsSection takes the name of a Secret, and the hosts.
 		ingress("tls", "tls.test", "/", "Prefix", "echo", tlsSection("cert", "tls.test")),
 		ingress("no-redirect", "off.test", "/", "Prefix", "echo", tlsSection("cert", "off.test"), annotations("ssl-redirect", "false")),
 		ingress("force", "force.test", "/", "Prefix", "echo", annotations("force-ssl-redirect", "true")),
 		ingress("plain", "plain.test", "/", "Prefix", "echo"),
+		// tlsSecret takes the name of the Secret, the common name of its new certificate, and the hosts.
 		g.service("echo"), tlsSecret(t, "cert", "cert", "tls.test", "off.test")))
 	expectRedirect := func(url, want string) {
 		if response := g.expectResponse(url, "308"); response.Header.Get("Location") != want {
@@ -614,8 +614,7 @@ func testKubernetesPathExamples(_ *testing.T, g *gateway) {
 		{"Prefix", "/ /aaa /aaa/bbb", "/aaa/bbb", "/aaa/bbb"},
 		{"Prefix", "/ /aaa /aaa/bbb", "/ccc", "/"},
 		{"Prefix", "/aaa", "/ccc", ""},
-		// This row has two rules for the same path: first Prefix, then Exact. The Exact rule must win. In the loop below, its Service overwrites
-		// that of the Prefix rule in serviceByPath["/foo"], and so becomes the expected one.
+		// This row has a Prefix rule and an Exact rule for the same path. The Exact rule must win.
 		{"Exact+Prefix", "/foo /foo", "/foo", "/foo"},
 	} {
 		// Each rule gets its own Ingress and Service, so the name of the responding backend shows which rule has matched.
@@ -626,6 +625,7 @@ func testKubernetesPathExamples(_ *testing.T, g *gateway) {
 			if row.pathType == "Exact+Prefix" {
 				pathType = []string{"Prefix", "Exact"}[j]
 			}
+			// If two rules have the same path, the second one overwrites this entry. So the row "Exact+Prefix" expects the Exact rule's Service.
 			serviceByPath[path] = service
 			manifests = join(manifests, g.service(service), ingress(fmt.Sprintf("row-%d-%d", i, j), "h.test", path, pathType, service,
 				"spec:defaultBackend: {service: {name: fallback, port: {number: 80}}}"))

@@ -17,19 +17,11 @@ const (
 	signedIn = "Verdict: 200"                                // the request header that makes that server allow a request
 )
 
-// These cases cover external authentication with auth-url. A label such as A05 only identifies a case. Request headers control the fake
-// authentication server:
-//   - "Verdict: 200" sets its status, which is 401 by default. "Verdict: hang" makes it never respond.
-//   - "Reply: Name: value" adds a response header, and "Large: Name" adds one of 16 KiB.
-//   - "Raw" gives a whole response, with "|" for CRLF.
+// These cases cover external authentication with auth-url. They share one gateway and one fake authentication server. A label such as A05
+// only identifies a case.
 //
-// All cases share one gateway and one authentication server, whose latest request is server.Last(). They use these helpers:
-//   - echoIngress("h", name, value, ...) is an Ingress with these annotations. It routes h.test to the backend "echo", which reports the
-//     request that it has received in response.Echo.
-//   - applyAuth applies manifests together with the Services "echo" and "auth" (the authentication server).
-//   - expectResponse(url, want, headers...) sends a GET request with these headers. "200 echo" means that it reached the backend.
-//   - expectHeaderPairs(header, name, value, ...) checks headers. "" means absent, and " | " separates the values of a repeated header.
-//   - expectAuthCalls(server, n, request) expects the status 200 after exactly n calls to the authentication server.
+// The authentication server receives the client's request headers, and a test controls it through them. "Verdict: 403" sets its status,
+// which is 401 by default. "Reply: Set-Cookie: a=1" adds the header Set-Cookie to its response.
 func TestExternalAuth(t *testing.T) {
 	t.Parallel()
 	// testAuthProducts needs a hostname that resolves to the gateway itself. The gateway recognizes such a name by its published address.
@@ -55,9 +47,13 @@ func TestExternalAuth(t *testing.T) {
 // With auth-signin, a 401 becomes a redirect to the sign-in page. The authentication server's cookies reach the client with that redirect
 // and with a successful response. A denial includes them only with auth-always-set-cookie.
 func testAuthSignIn(g *gateway, _ backendServer) {
+	// echoIngress("h", name, value, ...) is an Ingress with these annotations, which routes h.test to the backend "echo". applyAuth applies
+	// manifests, together with the Services "echo" and "auth" (the authentication server).
 	g.applyAuth(echoIngress("h", "auth-url", authURL, "auth-signin", "http://$host/auth/start"),
 		echoIngress("always", "auth-url", authURL, "auth-always-set-cookie", "true", "affinity", "cookie"))
 	const cookieA, cookieB = "Reply: Set-Cookie: a=1", "Reply: Set-Cookie: b=2"
+	// expectResponse takes a URL, the expected result, and request headers. The result "200 echo" means that the request reached the backend.
+	// expectHeaderPairs takes names and expected values. "" means that a header is absent, and " | " separates repeated values.
 	g.expectHeaderPairs(g.expectResponse("http://h.test/?a=b&c=d", "302", cookieA).Header,
 		"Location", "http://h.test/auth/start?rd=http://h.test%2F%3Fa%3Db%26c%3Dd", "Set-Cookie", "a=1")
 	g.expectHeaderPairs(g.expectResponse("http://h.test/", "200 echo", signedIn, cookieA, cookieB).Header, "Set-Cookie", "a=1 | b=2")
@@ -80,6 +76,7 @@ func testAuthResponseHeaders(g *gateway, _ backendServer) {
 		echoIngress("any", "auth-url", authURL, "auth-response-headers", "User", "satisfy", "any", "allowlist-source-range", "127.0.0.0/8"))
 	response := g.expectResponse("http://h.test/", "200 echo", signedIn, "Reply: Foo: real", "Reply: Remote-User: ann", "Reply: Other: x",
 		"Foo: forged", "foo: again", "User: forged", "User: again", "Remote-User: forged", "Remote-Groups: forged", "My-Role: forged")
+	// Echo is the request that the backend has received.
 	g.expectHeaderPairs(response.Echo.Header,
 		"Foo", "real",
 		"Remote-User", "ann",
@@ -102,7 +99,7 @@ func testAuthRequest(g *gateway, server backendServer) {
 			"X-Real-IP: 10.0.0.1", "If-None-Match: *",
 		},
 	})
-	received := server.Last()
+	received := server.Last() // the authentication server's latest request
 	if response.Echo.URI != "/x?y" || received.Method+" "+received.Host+received.URI != "GET auth.default.svc.cluster.local/check" ||
 		received.ContentLength != 0 {
 		g.t.Errorf("the backend got %+v, the server %+v", response, received)
@@ -135,6 +132,7 @@ func testAuthLongValues(g *gateway, server backendServer) {
 	g.applyAuth(echoIngress("h", "auth-url", authURL, "auth-response-headers", "Token"))
 	path, cookie, large := "/"+strings.Repeat("p", 3000), "a="+strings.Repeat("c", 4000), strings.Repeat("x", 16<<10)
 	for range 3 { // repeat, so that keep-alive connections are used too
+		// "Large: NAME" makes the authentication server respond with a header of 16 KiB.
 		response := g.expectResponse("http://h.test"+path, "200 echo", signedIn, "Cookie: "+cookie, "Large: Set-Cookie", "Large: Token")
 		g.expectHeaderPairs(server.Last().Header, "Cookie", cookie, "X-Original-URL", "http://h.test"+path)
 		g.expectHeaderPairs(response.Header, "Set-Cookie", large)
@@ -148,7 +146,7 @@ func testAuthCacheExpiry(g *gateway, server backendServer) {
 	// In each round, the edit must cause one new call. The second round leaves a decision that expires after one second.
 	for _, duration := range []string{"200 1h", "200 1s"} {
 		g.applyAuth(echoIngress("h", "auth-url", authURL, "auth-cache-key", "$http_verdict", "auth-cache-duration", duration))
-		g.expectAuthCalls(server, 1, signedInRequest)
+		g.expectAuthCalls(server, 1, signedInRequest) // expects the status 200 after exactly one call to the authentication server
 		for range 10 {
 			g.expectResponse(signedInRequest.URL, "200 echo", signedIn)
 		}
@@ -167,7 +165,8 @@ func testAuthFailures(g *gateway, _ backendServer) {
 		echoIngress("loop", "auth-url", "http://$host/auth"))
 	for header, want := range map[string]string{
 		"Verdict: 204": "200 echo", "Verdict: 302": "500", "Verdict: 404": "500", "Verdict: 503": "500",
-		// Malformed responses: no HTTP version, no end of the headers, an invalid status, and an invalid header.
+		// "Raw" gives the server's whole response, with "|" for CRLF. These four are malformed: they have no HTTP version, no end of the headers,
+		// an invalid status, and an invalid header.
 		"Raw: 200 OK||": "500", "Raw: HTTP/1.1 200 OK|": "500", "Raw: HTTP/1.1 2000||": "500", "Raw: HTTP/1.1 200 OK|nonsense||": "500",
 		// A 1xx response is not a decision.
 		"Raw: HTTP/1.1 100 Continue||": "500", "Raw: HTTP/1.1 101 Up||": "500", "Raw: HTTP/1.1 103 Hints||HTTP/1.1 403||": "403",
@@ -178,8 +177,8 @@ func testAuthFailures(g *gateway, _ backendServer) {
 		g.expectResponse("http://h.test/", want, header)
 		g.expectResponse("http://h.test/", "401")
 	}
-	g.expectResponse("http://slow.test/", "500", "Verdict: hang")
-	g.expectResponse("http://loop.test/", "500", signedIn) // its auth-url points at the protected route itself
+	g.expectResponse("http://slow.test/", "500", "Verdict: hang") // the authentication server never responds
+	g.expectResponse("http://loop.test/", "500", signedIn)        // its auth-url points at the protected route itself
 	g.expectResponse("http://invalid.test/", "503", signedIn)
 	g.expectResponse("http://missing.test/", "503", signedIn)
 	g.awaitProblem("invalid", "InvalidAnnotation", "")
@@ -211,14 +210,13 @@ func testAuthCache(g *gateway, server backendServer) {
 	// The cache is separate for each Ingress and host.
 	g.expectAuthCalls(server, 1, httpclient.Request{URL: url + "other", Header: signedInHeaders})
 	g.expectAuthCalls(server, 1, httpclient.Request{URL: "http://b.cache.test/", Header: signedInHeaders})
-	// The decision is not cached if the key is empty, as in the first case, whose request has neither A nor B. It is not cached either if the
-	// authentication server's response has Set-Cookie, Cache-Control: no-store or Vary: Cookie. Each case has a header for the request, and a
-	// header for that response.
-	for key, reply := range map[string]string{
+	// Each of these requests causes a call every time, because its decision must not be cached. The first has neither A nor B, so its cache
+	// key is empty. For the other three, a header in the authentication server's response forbids caching.
+	for requestHeader, responseHeader := range map[string]string{
 		"C: no key": "User: ann", "A: 1": "Set-Cookie: a=1", "A: 2": "Cache-Control: no-store", "A: 3": "Vary: Cookie",
 	} {
 		for range 2 {
-			g.expectAuthCalls(server, 1, httpclient.Request{URL: url, Header: []string{key, signedIn, "Reply: " + reply}})
+			g.expectAuthCalls(server, 1, httpclient.Request{URL: url, Header: []string{requestHeader, signedIn, "Reply: " + responseHeader}})
 		}
 	}
 }
@@ -237,13 +235,14 @@ func testAuthConnectionReuse(g *gateway, server backendServer) {
 	if len(connections) > 2 || !server.Last().Close {
 		g.t.Errorf("%d connections of two workers; Connection: close is %v with auth-keepalive 0", len(connections), server.Last().Close)
 	}
-	// The second server becomes another endpoint of the Service "auth", and the only authentication server of down.test. When it stops,
-	// down.test must fail closed. kept.test must still work, even if the first server closes its idle connections.
+	// The server "second" gets two roles. It is the only authentication server of down.test, so down.test must fail closed when it stops. It
+	// is also another endpoint of the Service "auth", which kept.test uses.
 	g.applyAuth(echoIngress("kept", "auth-url", authURL), endpointSlice("auth-2", "auth", endpoint("second", "")),
 		echoIngress("down", "auth-url", second.URL))
 	g.expectResponse("http://down.test/", "200 echo", signedIn)
 	second.Close()
 	g.expectResponse("http://down.test/", "500", signedIn)
+	// kept.test must still work, even if the remaining server closes its idle connections.
 	for range 10 {
 		server.CloseClientConnections()
 		g.expectResponse("http://kept.test/", "200 echo", signedIn)
@@ -279,6 +278,7 @@ func testAuthProducts(g *gateway, server backendServer) {
 	g.applyAuth(
 		echoIngress("oauth2", "auth-url", "https://$host/oauth2/auth", "auth-signin", "https://$host/oauth2/start?rd=$escaped_request_uri",
 			"auth-response-headers", "X-Auth-Request-User,Authorization"),
+		// This Ingress routes /oauth2 on the same host to the authentication server, which plays oauth2-proxy.
 		ingress("oauth2-proxy", "oauth2.test", "/oauth2", "Prefix", "auth", annotations("proxy-buffer-size", "64k", "limit-rpm", "1")),
 		echoIngress("authelia", "auth-method", "GET", "auth-url", "http://auth.default.svc.cluster.local/api/authz/auth-request",
 			"auth-signin", "https://login.test?rm=$request_method", "auth-response-headers", "Remote-User,Remote-Name,Remote-Groups,Remote-Email"),

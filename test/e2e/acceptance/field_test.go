@@ -14,15 +14,7 @@ import (
 // realWorldCases returns test cases from real deployments: manifests as popular Helm charts and controllers write them, and problems that
 // users have run into. The cases share one gateway. Cases that need other settings are separate tests.
 //
-// A label such as F01 only identifies a case. An expected response such as "200 site" is a status and the name of the backend that
-// responded.
-//
-// response.Echo is the request as that backend received it. g.apply replaces all manifests, and these helpers return manifests:
-//   - g.service(name) is a Service with an echo backend of that name.
-//   - ingress(name, host, path, pathType, service, fields...) is an Ingress. annotations takes pairs of ingress-nginx names and values.
-//   - tlsSection(secret, hosts...) is its spec.tls, where the Secret "" means the default certificate.
-//   - tlsSecret(t, name, commonName, hosts...) is a Secret with a new certificate.
-//   - inNamespace(namespace, manifests) puts manifests into a namespace other than "default".
+// A label such as F01 only identifies a case.
 func realWorldCases() map[string]func(*testing.T, *gateway) {
 	return map[string]func(*testing.T, *gateway){
 		"F01 a regular expression opens no closed path":  testProtectedRegexPath,
@@ -50,11 +42,13 @@ func testProtectedRegexPath(_ *testing.T, g *gateway) {
 		{"auth-url", "http://auth..example.com/", "503"}, // the URL is invalid, so the path fails closed
 		{"whitelist-source-range", "10.0.0.0/8", "403"},
 	} {
+		// ingress takes a name, host, path, path type and Service. annotations takes pairs of ingress-nginx names and values. g.service starts an
+		// echo backend of that name, and returns its Service.
 		g.apply(join(
 			ingress("site", "s1.test", "/", "Prefix", "site"),
 			ingress("admin", "s1.test", "/admin(/|$)(.*)", "ImplementationSpecific", "site", annotations("use-regex", "true", c.name, c.value)),
 			g.service("site")))
-		g.expectResponse("http://s1.test/", "200 site")
+		g.expectResponse("http://s1.test/", "200 site") // the status, and the backend that must respond
 		g.expectResponse("http://s1.test/administrator", "200 site")
 		for _, path := range []string{"/admin", "/admin/users", "/ADMIN/users", "/x/../admin/", "/%61dmin/users", "//admin"} {
 			g.expectResponse("http://s1.test"+path, c.want)
@@ -69,6 +63,7 @@ func testCertManagerSolver(t *testing.T, g *gateway) {
 	for _, pathType := range []string{"ImplementationSpecific", "Exact", "Prefix"} {
 		for _, redirect := range []string{"ssl-redirect", "force-ssl-redirect"} {
 			g.apply(join(g.service("web"), g.service("solver"),
+				// tlsSecret takes the name of the Secret, the common name of its new certificate, and the hosts.
 				tlsSecret(t, "cm-tls", "cm.test", "cm.test"),
 				ingress("web", "cm.test", "/", "Prefix", "web", annotations(redirect, "true"), tlsSection("cm-tls", "cm.test")),
 				ingress("cm-acme-http-solver-x", "cm.test", path, pathType, "solver",
@@ -124,8 +119,9 @@ func testRewriteKeepsEncoding(t *testing.T, g *gateway) {
 		"whole.test/%2Fetc":                        "/all/%2Fetc",
 		"whole.test/" + strings.Repeat("%2F", 500): "/all/" + strings.Repeat("%2F", 500),
 	} {
+		// Echo is the request that the backend has received.
 		if response := g.expectResponse("http://"+url, "200 mq"); response.Echo.URI != want {
-			t.Errorf("%s: the peer was asked for %q, want %q", url, response.Echo.URI, want)
+			t.Errorf("%s: the backend got %q, want %q", url, response.Echo.URI, want)
 		}
 	}
 }
@@ -149,7 +145,7 @@ func testRewriteToAbsoluteURL(t *testing.T, g *gateway) {
 		"http://old.test/x": "https://new.test/x", "https://old.test/x?y=z": "https://new.test/x?y=z", "http://old.test/": "https://new.test/",
 		"http://old.test/a%2Fb%20c%0Dd": "https://new.test/a%2Fb%20c%0Dd", "http://lines.test/%0D%0Ax:%20y": "https://new.test/%0D%0Ax:%20y",
 		"http://port.test/a/x?y=z": "http://new.test:8080/b/x?from=a&y=z", "http://bare.test/x": "https://new.test/",
-		"http://tls.test/x": "https://new.test/x",
+		"http://tls.test/x": "https://new.test/x", // goes straight to the target, despite force-ssl-redirect
 	} {
 		if response := g.expectResponse(url, "302"); response.Header.Get("Location") != want {
 			t.Errorf("GET %s: Location %q, want %q", url, response.Header.Get("Location"), want)
@@ -198,7 +194,7 @@ func testUpstreamVhostWithRequestHost(t *testing.T, g *gateway) {
 		"a.part.test": "a.part.test.internal:8080", "any.test:81": "any.test",
 	} {
 		if response := g.expectResponse("http://"+host+"/", "200 echo"); response.Echo.Host != want {
-			t.Errorf("the peer of %s was asked for %q, want %q", host, response.Echo.Host, want)
+			t.Errorf("for %s, the backend got the host %q, want %q", host, response.Echo.Host, want)
 		}
 	}
 }
@@ -242,6 +238,7 @@ func testHSTSOnlyWithTLS(t *testing.T, g *gateway) {
 	const header = "Strict-Transport-Security"
 	g.apply(join(
 		ingress("plain", "plain.test", "/", "Prefix", "echo"),
+		// tlsSection takes a Secret and the hosts. The Secret "" means the default certificate.
 		ingress("tls", "tls.test", "/app", "Prefix", "echo", tlsSection("", "tls.test")),
 		ingress("old", "shared.test", "/", "Prefix", "echo", created("2020-01-01T00:00:00Z")),
 		inNamespace("other",

@@ -10,13 +10,6 @@ import (
 	"headgate/test/kit/httpclient"
 )
 
-// The tests in this file use these helpers:
-//   - applyAuth applies manifests, together with the Services "echo" (the backend) and "auth" (the authentication server).
-//   - expectResponse(url, want, headers...) sends a GET request. "200 echo" means status 200 from the backend "echo". The response's
-//     field Echo is the request as the backend received it.
-//   - expectHeaderPairs(header, name, value, ...) checks header values. "" means that the header is absent.
-//   - locationSnippet is the name of the annotation configuration-snippet, which holds nginx directives for an Ingress's paths.
-
 // expectAuthCalls sends a request, and checks that it succeeds after exactly wantCalls calls to the authentication server. Zero calls
 // mean that the gateway used a cached decision.
 func (g *gateway) expectAuthCalls(authServer backendServer, wantCalls int64, request httpclient.Request) {
@@ -30,9 +23,6 @@ func (g *gateway) expectAuthCalls(authServer backendServer, wantCalls int64, req
 
 // Access control must evaluate the host and path by which the request is routed, even if forwarding headers name a different host or
 // path. Here the test client counts as a trusted proxy, so the gateway would normally believe such headers.
-//
-// In all cases, echoIngress(name, annotation, value, ...) routes <name>.test to a backend that echoes the request, and the header
-// signedIn makes the authentication server allow the request.
 func TestAccessControlIgnoresForgedForwardingHeaders(t *testing.T) {
 	t.Parallel()
 	// With globalAuth, every Ingress uses the authentication server at authURL, unless it sets enable-global-auth to false.
@@ -64,11 +54,15 @@ func (g *gateway) expectNoForgedValues(r *backend.Request) {
 }
 
 func testAuthServerGetsRoutedHost(g *gateway, authServer backendServer) {
+	// echoIngress takes a name and pairs of annotation names and values, and routes <name>.test to the backend "echo". applyAuth applies
+	// manifests, together with the Services "echo" and "auth" (the authentication server).
 	g.applyAuth(echoIngress("global"), echoIngress("h", "auth-url", authURL+"?host=$http_host", "auth-signin", "https://$http_host/start",
 		"auth-snippet", "proxy_set_header X-Host $best_http_host;"))
 	for _, host := range []string{"global.test", "h.test"} {
+		// The header signedIn makes the authentication server allow the request. "200 echo" expects status 200 from the backend.
 		g.expectResponse("http://"+host+"/a", "200 echo", withForgedHeaders(signedIn)...)
 		g.expectNoForgedValues(authServer.Last())
+		// expectHeaderPairs takes names and expected values. "" would mean that a header is absent.
 		g.expectHeaderPairs(authServer.Last().Header, "X-Original-URL", "http://"+host+"/a", "X-Forwarded-Host", host)
 	}
 	// Without signedIn, the request is redirected to the login page. The gateway also normalizes the host: "H.test." becomes "h.test".
@@ -80,13 +74,17 @@ func testAuthServerGetsRoutedHost(g *gateway, authServer backendServer) {
 // X-Forwarded-Host normally replaces the Host that the backend receives. It must not do so if it names a protected host (admin.test),
 // because the request has not passed that host's access control. An unprotected or unknown host (www.test, cdn.test) is passed on.
 func testForwardedHostCannotNameProtectedHost(g *gateway, _ backendServer) {
-	// globalAuth protects admin.test. The forged header must have no effect, whichever way the requested host is proxied:
-	//   - h has globalAuth, and copied has globalAuth and a snippet.
-	//   - open opts out of globalAuth. So do ban, which has a snippet, and tuned, which has its own proxy settings.
+	// globalAuth protects admin.test. The gateway proxies the other hosts in different ways, and must ignore the forged header in each:
+	//   - h.test has globalAuth.
+	//   - copied.test has globalAuth, and a snippet. locationSnippet is the name of the annotation configuration-snippet.
+	//   - open.test has no authentication.
+	//   - ban.test has no authentication, and a snippet.
+	//   - tuned.test has no authentication, and its own proxy settings.
 	g.applyAuth(echoIngress("h"), echoIngress("admin"), echoIngress("copied", locationSnippet, "proxy_set_header X-Real-IP 192.0.2.1;"),
 		echoIngress("ban", "enable-global-auth", "false", locationSnippet, "if ($http_host = admin.test) { return 403; }"),
 		echoIngress("open", "enable-global-auth", "false"), echoIngress("tuned", "enable-global-auth", "false", "proxy-buffering", "on"),
 		echoIngress("www", "enable-global-auth", "false"))
+	// Echo is the request that the backend has received.
 	if response := g.expectResponse("http://open.test/", "200 echo", "X-Forwarded-Host: www.test"); response.Echo.Host != "www.test" {
 		g.t.Errorf("between open hosts, the backend got %s", response.Echo.Host)
 	}
@@ -168,8 +166,9 @@ func testAuthCacheSeparatesCredentials(g *gateway, authServer backendServer) {
 	g.expectResponse("http://path.test/report", "200 echo", signedIn, "Cookie: sess_0=good")
 	g.expectResponse("http://path.test/report", "401")
 
-	// A cached decision may be reused for another path only if the cache key names a credential and omits $request_uri. The key of cookie.test
-	// does both. The key of path.test has $request_uri, and the key of constant.test names no credential.
+	// A cached decision is normally valid for one path only, so another path needs one more call. The exception is a cache key that names a
+	// credential and omits $request_uri, like that of cookie.test. The key of path.test has $request_uri, and that of constant.test names no
+	// credential.
 	for host, callsForOtherPath := range map[string]int64{"path.test": 1, "cookie.test": 0, "constant.test": 1} {
 		url := "http://" + host + "/a"
 		withSession := func(more ...string) []string { return append(more, signedIn, "Cookie: sess=1") }
@@ -195,9 +194,9 @@ func testAuthCacheSeparatesCredentials(g *gateway, authServer backendServer) {
 // or limits requests by such a header must still see the header's value. But no snippet may copy that value to the backend.
 func TestSnippetsCanDenyByRemovedHeaders(t *testing.T) {
 	t.Parallel()
-	// The test runs with two configurations, and in neither is the client a trusted proxy. They differ for a snippet that admits only requests
-	// with X-Forwarded-User. Without any trusted proxies, the client's header satisfies that snippet (200). If some other address is a trusted
-	// proxy, it does not (403).
+	// Some snippets below allow only requests that have X-Forwarded-User. The test's client sends that header, but is no trusted proxy. If the
+	// gateway has no trusted proxies at all, the snippet accepts the header (200). If it has some, only they can satisfy the snippet, so the
+	// client gets 403.
 	for config, wantWithUserHeader := range map[string]string{
 		"": "200 echo", "useForwardedHeaders: true\ntrustedProxies: [192.0.2.0/24]\n": "403",
 	} {

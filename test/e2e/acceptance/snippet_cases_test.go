@@ -30,7 +30,7 @@ type snippetCase struct {
 	snippets           map[string]string // by annotation name
 	otherAnnotations   []string          // each of the form "name value"
 	requests, expected []string          // expected[i] holds the assertions for requests[i]
-	asNginx            bool              // plain nginx must give the same results
+	asNginx            bool              // the case also runs against plain nginx, which must give the same results
 }
 
 func snippetCases(t *testing.T) []snippetCase {
@@ -148,10 +148,10 @@ type exchange struct {
 	upstream, auth *backend.Request
 }
 
-// sendCase sends a request in the tables' notation, such as "GET /a | X-Key: 1 | from: 192.0.2.1". "from" sets the client IP.
-func sendCase(t *testing.T, address, host, written string) httpclient.Response {
+// sendCase sends a request that is given in the tables' notation, such as "GET /a | X-Key: 1 | from: 192.0.2.1". "from" sets the client IP.
+func sendCase(t *testing.T, address, host, notation string) httpclient.Response {
 	t.Helper()
-	lines := strings.Split(written, " | ")
+	lines := strings.Split(notation, " | ")
 	method, target, _ := strings.Cut(lines[0], " ")
 	request := httpclient.Request{Method: method, URL: "http://" + address + target}
 	if method == http.MethodPost {
@@ -173,11 +173,13 @@ func hasHeader(h http.Header, line string) bool {
 	return slices.ContainsFunc(h.Values(name), func(v string) bool { return !withValue || v == value })
 }
 
-// satisfies evaluates an assertion from the tables. These kinds are about the exchange, and checkOther evaluates all others:
+// satisfies evaluates one assertion from the tables. The first word is the kind of the assertion:
 //   - "status 403", "header X-Key: 1" and "body has TEXT" test the response.
 //   - "backend" means that the backend got the request. "up X-Key: 1" and "uri /a" test the headers and the URI that it got.
 //   - "auth X-Key: 1" tests the headers that the authentication server got.
 //   - "no" negates the rest of the assertion, as in "no header Server".
+//
+// Any other kind, such as "problem", is about headgate itself instead of the exchange. The callback checkOther evaluates it.
 func (e exchange) satisfies(assertion string, checkOther func(kind, rest string) bool) bool {
 	kind, rest, _ := strings.Cut(assertion, " ")
 	switch kind {
@@ -206,12 +208,12 @@ func (e exchange) satisfies(assertion string, checkOther func(kind, rest string)
 // run sends the case's requests to a gateway, and checks the assertions of each request. " && " separates these assertions.
 func (c snippetCase) run(t *testing.T, address string, app, auth backendServer, checkOther func(kind, rest string) bool) {
 	t.Helper()
-	for i, written := range c.requests {
-		e := exchange{sendCase(t, address, c.hosts[0], written), takeLast(app), takeLast(auth)}
+	for i, request := range c.requests {
+		e := exchange{sendCase(t, address, c.hosts[0], request), takeLast(app), takeLast(auth)}
 		for assertion := range strings.SplitSeq(c.expected[i], " && ") {
 			if !e.satisfies(assertion, checkOther) {
 				up := cmp.Or(e.upstream, &backend.Request{})
-				t.Errorf("%s: not true: %s\nanswer: %d %v %.80q\nbackend: %s %v", written, assertion, e.Status, e.Header, e.Body, up.URI, up.Header)
+				t.Errorf("%s: not true: %s\nanswer: %d %v %.80q\nbackend: %s %v", request, assertion, e.Status, e.Header, e.Body, up.URI, up.Header)
 			}
 		}
 	}
@@ -256,14 +258,15 @@ func TestSnippetCases(t *testing.T) {
 			if strings.HasPrefix(c.id, "rule-") { // these cases have ModSecurity rules
 				needDebianModule(t, "ModSecurity")
 			}
-			// The callback evaluates the assertions about headgate itself: a setting that explain shows, a closed port, or a problem.
+			// The callback evaluates the assertions that are about headgate itself.
 			c.run(t, g.HTTP, app, auth, func(kind, rest string) bool {
 				switch kind {
-				case "setting":
+				case "setting": // The output of `headgate explain` must contain the text.
 					return strings.Contains(g.Output("explain", "http://"+c.hosts[0]+"/"), rest)
-				case "port": // nginx must not listen on this port.
+				case "port": // "port 9000 closed" means that nginx.conf has no listen directive for that port.
 					return !regexp.MustCompile(`listen [^;/]*\b` + strings.Fields(rest)[0] + `\b`).MatchString(g.NginxConf())
 				}
+				// "problem TEXT" means that the case's object has a problem whose message contains the text.
 				return kind == "problem" && problems[c.id] != "" && strings.Contains(problems[c.id], rest)
 			})
 			expectsProblem := strings.Contains(strings.Join(c.expected, " "), "problem")
@@ -333,7 +336,8 @@ func TestSnippetCasesAreComplete(t *testing.T) {
 			t.Errorf("no case has directive %s", d.Name)
 		}
 	}
-	for _, a := range snippet.Typed() { // the headgate.io annotations that are converted into directives
+	// Typed lists the headgate.io annotations that act like a snippet directive. Each of them needs a case too.
+	for _, a := range snippet.Typed() {
 		if !strings.Contains(all, snippet.TypedPrefix+a.Name+":") {
 			t.Errorf("no case has annotation %s", a.Name)
 		}

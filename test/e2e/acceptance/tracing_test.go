@@ -65,14 +65,8 @@ func startFlakyService(t *testing.T) string {
 
 // This test checks the trace context that backends receive, and the spans that the gateway exports to an OpenTelemetry collector.
 //
-// awaitSpans takes a request path and the expected span names. "GET /cart, pick, GET" stands for the server span (spans[0]), the choice of
-// an endpoint (spans[1]) and the request to that endpoint (spans[2]). The server span is named after the route's path, not the request's. A
-// retry adds another "pick, GET". A suffix such as "!503" is the error type of a failed span. If awaitSpans gets several such lists, any of
-// them may match.
-//
-// The expected response "200 echo" comes from the backend "echo", which reports the request that it has received in Echo.
-//
-// The word "hush" marks secrets, and "quiet" marks requests that must not be traced. Neither word may reach the collector.
+// The requests contain two marker words. "hush" marks secrets, and "quiet" marks requests that must not be traced. At the end, the test
+// checks that neither word has reached the collector.
 func TestTracing_Integration(t *testing.T) {
 	t.Parallel()
 	traceCollector := startCollector(t)
@@ -91,7 +85,7 @@ func TestTracing_Integration(t *testing.T) {
 	g.apply(join(g.service("echo"), startFlakyService(t), serviceWithEndpoints("closed", "127.0.0.77:"+port), serviceWithEndpoints("empty"),
 		ingress("shop", "shop.test", "/cart", "Prefix", "echo"), hostIngress("closed", "closed"), hostIngress("empty", "empty"),
 		hostIngress("moody", "moody", "proxy-next-upstream", "error timeout http_503"),
-		// The first attempt times out after 2 s, when the 1 s for retries has already passed.
+		// late.test allows retries only during the first second. Its first attempt times out after 2 s, so it makes no retry.
 		hostIngress("late", "moody", "proxy-read-timeout", "2", "proxy-next-upstream-timeout", "1"),
 		hostIngress("untraced", "moody", "enable-opentelemetry", "false"),
 		hostIngress("named", "echo", "enable-opentelemetry", "true", "opentelemetry-operation-name", "$request_method ${service_name} $other"),
@@ -101,6 +95,7 @@ func TestTracing_Integration(t *testing.T) {
 		hostIngress("wary", "echo", "opentelemetry-trust-incoming-span", "false")))
 	// contextAtBackend sends a request and returns the trace headers that the backend received.
 	contextAtBackend := func(url string, header ...string) (traceparent, tracestate string) {
+		// "200 echo" expects status 200 from the backend "echo", which reports the request that it has received in Echo.
 		backendHeader := g.expectResponse(url, "200 echo", header...).Echo.Header
 		return strings.Join(backendHeader.Values("Traceparent"), ","), backendHeader.Get("Tracestate")
 	}
@@ -159,6 +154,10 @@ func TestTracing_Integration(t *testing.T) {
 	g.subtest("a sampled trace is continued", func(t *testing.T) {
 		got, state := contextAtBackend("http://shop.test/cart/7?token=hush", sampledParent, "tracestate: a=1", "Authorization: hush",
 			"Cookie: a=hush", "User-Agent: a\xffb") // \xff is invalid UTF-8, which the span must show as U+FFFD
+		// awaitSpans waits for the spans of a request path, and checks their names. Here there are three:
+		//   - "GET /cart" is the server span. It is named after the route's path, and not after the request's.
+		//   - "pick" is the choice of an endpoint.
+		//   - "GET" is the attempt, that is, the request to that endpoint.
 		spans := traceCollector.awaitSpans(g, "/cart/7", "GET /cart, pick, GET")
 		server, pick, attempt := spans[0], spans[1], spans[2]
 		if got != "00-"+clientTraceID+"-"+attempt.ID+"-01" || state != "a=1" {
@@ -191,6 +190,7 @@ func TestTracing_Integration(t *testing.T) {
 	})
 	g.subtest("each try says how it ended", func(t *testing.T) {
 		got := g.expectResponse("http://moody.test/busy-once", "200", sampledParent).Header.Get("Seen")
+		// "!503" marks a failed span with its error type. The retry then adds a second pick and a second attempt.
 		spans := traceCollector.awaitSpans(g, "/busy-once", "GET /, pick, GET !503, pick, GET")
 		first, retried := spans[2], spans[4]
 		retried.expectAttributes(t, "http.request.resend_count=1", "headgate.try.reason=503")
@@ -200,9 +200,11 @@ func TestTracing_Integration(t *testing.T) {
 		if first.Attributes["server.port"] == retried.Attributes["server.port"] {
 			t.Errorf("the retry went to the same endpoint: %+v", spans)
 		}
+		// This request is not sampled, but is exported because it fails.
 		g.expectResponse("http://closed.test/closed", "502")
 		const failed = "GET / !502, pick, GET !connect_failed"
-		// OpenResty may call the balancer once more after the last attempt. The balancer refuses that retry, which adds a span.
+		// OpenResty may call the balancer once more after the last attempt. The balancer refuses that retry, which adds a span. So awaitSpans
+		// gets two alternatives, and accepts either.
 		traceCollector.awaitSpans(g, "/closed", failed, failed+", pick !retry_refused")
 		g.expectResponse("http://late.test/hang", "504", sampledParent)
 		traceCollector.awaitSpans(g, "/hang", "GET / !504, pick, GET !timeout, pick !retry_refused")
@@ -236,6 +238,7 @@ func TestTracing_Integration(t *testing.T) {
 			if err := json.Unmarshal(out, &topOutput); err != nil {
 				return false
 			}
+			// An Attention is a warning in the overview, and its Remedy is the command that it suggests.
 			warnsOfEmpty := func(a overview.Attention) bool { return a.Remedy == "headgate backends default/empty/80" }
 			isHealthyShop := func(r traffic.RouteFigures) bool {
 				hasFigures := r.P99Ms > 0 && r.SentBytesPerSecond > r.ReceivedBytesPerSecond

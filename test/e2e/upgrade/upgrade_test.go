@@ -10,8 +10,8 @@
 //   - The Service "plain" was valid with the load-balancing algorithm p2c. Its manifest now names an unknown algorithm.
 //   - The Ingress "closed" has an access control annotation that cannot be enforced, so it fails closed with 503.
 //
-// When release 0.1 wrote the state, the offending annotations were ssl-redirect in "broken" and auth-url in "closed".
-// The manifests use other annotations, which have the same effect on the current daemon.
+// In the manifests, the faulty annotations are use-regex in "broken" and allowlist-source-range in "closed". When release 0.1 wrote the
+// state, they were ssl-redirect and auth-url. The manifests use different ones to get the same effects from the current daemon.
 //
 // The sample of the gossip keyring is in group/gossip.
 package upgrade
@@ -43,9 +43,9 @@ const (
 
 func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
 
-// The daemon starts with an empty manifest directory. The file lossguard.json records how many objects there were before, so the daemon
-// notices the sudden loss and does not apply it. It must keep serving the routes that are saved in state.log, with the nginx settings
-// that are saved in applied.json.
+// The daemon starts with an empty manifest directory. The file lossguard.json records how many objects release 0.1 has served, so the
+// daemon treats the empty directory as a sudden loss, and does not apply it. It must keep serving the routes that are saved in state.log,
+// with the nginx settings that are saved in applied.json.
 func TestStoredStateIsServedWithoutASource(t *testing.T) {
 	t.Parallel()
 	h := newHost(t, firstRelease, "")
@@ -64,7 +64,7 @@ func TestStoredLastGoodVersionsAndAgesAreUsed(t *testing.T) {
 	product.Must(t, os.CopyFS(h.Manifests, os.DirFS(firstRelease+"/manifests")))
 	h.start(t)
 	h.awaitOutput(t, `belongs to Ingress default/a-older`, "status")    // the winner of the conflict
-	h.awaitOutput(t, `default/plain/80: p2c`, "peers", "default/plain") // the algorithm of the last good version
+	h.awaitOutput(t, `default/plain/80: p2c`, "peers", "default/plain") // the Service's last good version has this algorithm
 	h.checkServesSample(t)
 }
 
@@ -171,12 +171,12 @@ func (h host) checkServesSample(t *testing.T) {
 	for url, want := range map[string]string{
 		"http://shop.test/":         "308",                   // the redirect to HTTPS
 		"https://shop.test/a":       "200 /a from shop.test", // the status, the path at the backend, and the certificate's name
-		"http://rewrite.test/api/x": "200 /v1/x",
-		"http://closed.test/":       "503",
-		"http://mutual.test/":       "200 /", // the backend requires a client certificate from the gateway
-		"http://kept.test/":         "200 /", // the last valid version of the Ingress "broken"
-		"http://moved.test/":        "404",   // the invalid version of that Ingress
-		"http://contested.test/":    "200 /", // a-older serves it; the Service of z-younger does not exist
+		"http://rewrite.test/api/x": "200 /v1/x",             // its Ingress has rewrite-target
+		"http://closed.test/":       "503",                   // the Ingress "closed"
+		"http://mutual.test/":       "200 /",                 // the backend requires a client certificate from the gateway
+		"http://kept.test/":         "200 /",                 // the last valid version of the Ingress "broken"
+		"http://moved.test/":        "404",                   // the invalid version of that Ingress
+		"http://contested.test/":    "200 /",                 // a-older serves it; the Service of z-younger does not exist
 	} {
 		if got := h.get(t, url); got != want {
 			t.Errorf("GET %s: %q, want %q", url, got, want)

@@ -96,8 +96,7 @@ func renderChart(t *testing.T, chart string, overrides map[string]string) string
 	return manifests.String()
 }
 
-// fakeTraefikSite returns an nginx configuration that responds to the charts' hosts as Traefik would. It overrides two settings of the old
-// gateway that imitate ingress-nginx: $upstream, which only the access log uses, and the hiding of X-Powered-By.
+// fakeTraefikSite returns an nginx configuration that responds to the charts' hosts as Traefik would.
 func (m *inPlaceMigration) fakeTraefikSite() site {
 	s := site{class: traefikClass, certificate: m.certificate}
 	for host, location := range map[string]string{
@@ -106,6 +105,8 @@ func (m *inPlaceMigration) fakeTraefikSite() site {
 		"api":   "proxy_pass http://" + m.pods["api"] + "/v1/;",
 		"hooks": "proxy_pass http://" + m.pods["api"] + ";",
 	} {
+		// The rest of this nginx.conf imitates ingress-nginx. Its log format needs $upstream to be set. It also hides the header X-Powered-By, so
+		// proxy_pass_header lets that header through again.
 		s.servers += fmt.Sprintf(`server {
 			listen %s:80; listen %[1]s:443 ssl; server_name %s.example.test; ssl_certificate wildcard.pem; ssl_certificate_key wildcard.pem;
 			set $upstream ""; proxy_pass_header X-Powered-By; location / { %s } }`, oldAddress, host, location)
@@ -115,8 +116,8 @@ func (m *inPlaceMigration) fakeTraefikSite() site {
 
 var traefikClass = class{name: "traefik", oldAddress: oldAddress, newAddress: newAddress}
 
-// chartVisits are the clients' requests. A visit is a URL, and a kind that describes the expected response.
-// The kind's name is the expected start of the response body, in which a pod echoes "POD HOST PATH".
+// chartVisits are the clients' requests. Each has a URL and the expected response, for which the test reuses the type kind. There, name is
+// the expected start of the body, in which a pod echoes "POD HOST PATH". tls says that the certificate must match the host.
 var chartVisits = []visit{
 	{"http://shop.example.test/cart", kind{name: "shop shop.example.test /cart", status: 200}},
 	{"https://shop.example.test/cart", kind{name: "shop shop.example.test /cart", status: 200, tls: true}},
@@ -136,8 +137,8 @@ func (m *inPlaceMigration) runMigration() {
 	// switchDNSTo sends the clients' new requests to an address, and waits until each visit has been made there twice.
 	load.switchDNSTo(t, oldAddress)
 
-	// migrate exits with 1, because it has to copy the Ingress and the IngressRoute of the chart "api". Upgrades will not update those copies.
-	// The report counts these two objects as "different", and the Ingresses of the other two charts as "alike".
+	// The chart "api" cannot be served in place, so migrate copies its Ingress and its IngressRoute, and exits with 1. Chart upgrades will not
+	// update those copies. The report counts these two objects as "different", and the Ingresses of the other two charts as "alike".
 	m.assertContains(m.migrate(1), "2 different, 2 alike", "it is copied, and not served in place, because it needs the filter URLRewrite")
 	m.cluster.Apply(t, product.Read(t, m.edge.Path("headgate-migration/rbac.yaml"))) // creates the namespace of the new Gateway
 	m.cluster.Apply(t, product.Read(t, m.edge.Path("headgate-migration/objects.yaml")))

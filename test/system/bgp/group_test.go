@@ -52,6 +52,7 @@ func awaitAllHealthy(t *testing.T, lab *viplab.Lab) {
 // manages the virtual IP addresses (VIPs), a manual move of a VIP, and an nginx upgrade.
 // All healthy hosts announce sharedVIP over BGP, while only one host, the owner, announces ownedVIP.
 func testPlannedChanges(t *testing.T, proxy *viplab.Proxy) {
+	// With Subnets, each host has its own link to the router. advertisements is the BGP configuration for the two VIPs.
 	lab := newLabWithLongTimeouts(t, proxy, viplab.Config{
 		Hosts: []string{"a", "b", "c"}, VIPs: []viplab.VIP{sharedVIP, ownedVIP}, Router: viplab.BIRD, Subnets: true,
 		Advertisements: "[" + advertisements + "]",
@@ -88,15 +89,17 @@ func testPlannedChanges(t *testing.T, proxy *viplab.Proxy) {
 	awaitRoutes(a, a, b, c)
 	traffic.requireNoLoss(t, "a start")
 
-	lab.AwaitSettled(t)
+	lab.AwaitSettled(t) // waits until all hosts see each other, and agree on the owners
 	// Move ownedVIP to c, and make b stop announcing sharedVIP.
 	b.SendCommand(t, "move", vipclient.Order{VIP: "owned", Host: "c"})
 	b.SendCommand(t, "release", vipclient.Order{VIP: "shared"})
 	awaitRoutes(c, a, c)
 	traffic.requireNoLoss(t, "a move and a release")
 
+	// Close the long-lived connections, because nginx's old workers would close them during the upgrade, once they are idle. The clients that
+	// keep opening new connections go on.
 	for _, f := range traffic.flows {
-		f.Close() // the upgrade would break them, because nginx's old workers close idle connections
+		f.Close()
 	}
 	traffic.flows = nil
 	a.UpgradeProxy(t)
@@ -186,6 +189,7 @@ func hasNeighborReply(t *testing.T, from *netns.Namespace, address netip.Addr) (
 // testARPAndBGPSideBySide announces the VIP "web" with ARP, and sharedVIP and a pool of LoadBalancer addresses with BGP.
 // Each address must be announced only with its own protocol.
 func testARPAndBGPSideBySide(t *testing.T, proxy *viplab.Proxy) {
+	// viplab.Web returns the VIP "web", with an IPv4 and an IPv6 address. Its argument holds further settings of that VIP.
 	lab := newLabWithLongTimeouts(t, proxy, viplab.Config{
 		Hosts: []string{"a", "b"}, VIPs: append(viplab.Web("preemptDelay: 1ms"), sharedVIP), Pool: true, Router: viplab.BIRD,
 		Advertisements: "[{vips: [shared], pools: [lab]}]", // "lab" is the name of the address pool
@@ -193,7 +197,7 @@ func testARPAndBGPSideBySide(t *testing.T, proxy *viplab.Proxy) {
 	a, b := lab.Hosts[0], lab.Hosts[1]
 	const pod = 50 // the last part of the pod's address
 	pods := lab.NewPods(t, pod)
-	poolAddresses := []netip.Addr{viplab.Address4(130), viplab.Address6(0x130)}
+	poolAddresses := []netip.Addr{viplab.Address4(130), viplab.Address6(0x130)} // 192.0.2.130 and 2001:db8::130
 	tcp := viplab.Service(model.TCP, poolAddresses[0], 5432, pod)
 	udp := viplab.Service(model.UDP, poolAddresses[1], 53, pod)
 	requireServicesReachable := func() {
@@ -210,16 +214,16 @@ func testARPAndBGPSideBySide(t *testing.T, proxy *viplab.Proxy) {
 		}
 	}
 	lab.Start(t)
-	lab.Serve(t, tcp, udp)
+	lab.Serve(t, tcp, udp) // makes all hosts forward these two Services to the pod
 	lab.AwaitRoutes(t, slices.Concat(sharedVIP.Addrs(), poolAddresses), a, b)
 	requireServicesReachable()
 
-	web := viplab.Web("")[0].Addrs()
-	for _, address := range web {
+	webAddresses := viplab.Web("")[0].Addrs()
+	for _, address := range webAddresses {
 		product.Until(t, "the VIP of ARP is answered", func() bool { return hasNeighborReply(t, pods.Namespace, address) })
 	}
-	assertServedBy(t, lab, web) // by any host
-	lab.AwaitRoutes(t, web)     // the router must have no route to these addresses
+	assertServedBy(t, lab, webAddresses) // by any host
+	lab.AwaitRoutes(t, webAddresses)     // the router must have no route to these addresses
 	for _, address := range slices.Concat(sharedVIP.Addrs(), poolAddresses) {
 		if hasNeighborReply(t, pods.Namespace, address) {
 			t.Errorf("a host answers on the link for %s, which BGP announces", address)
@@ -269,7 +273,7 @@ func testPoolWithARPAndBGP(t *testing.T, proxy *viplab.Proxy) {
 	a, b := lab.Hosts[0], lab.Hosts[1]
 	const pod = 50 // the last part of the pod's address
 	pods := lab.NewPods(t, pod)
-	poolAddresses := []netip.Addr{viplab.Address4(130)}
+	poolAddresses := []netip.Addr{viplab.Address4(130)} // 192.0.2.130
 	service := viplab.Service(model.TCP, poolAddresses[0], 5432, pod)
 	awaitServedBy := func(owner *viplab.Host) {
 		t.Helper()

@@ -33,12 +33,12 @@ func TestThreeHostsActAsOne(t *testing.T) {
 	awaitDifferences()
 }
 
-// awaitReplication waits until the other hosts have received the first host's updates so far. It causes one more update, and waits for
-// that. All earlier updates have then arrived too, unless a message was lost.
+// awaitReplication waits until the other hosts have received all updates that the first host has sent so far. It makes the first host send
+// one more update as a marker, and waits for that. Earlier updates have then arrived too, unless a message was lost.
 func (l *lab) awaitReplication() {
 	c := l.newClient()                // Each new client has its own IP address.
 	c.useQuota(l.hosts[0].Address, 1) // sends one request that counts against a shared quota
-	c.awaitCountedBy(l.hosts[1:]...)
+	c.awaitCountedBy(l.hosts[1:]...)  // waits until these hosts have counted that request
 }
 
 // checkSharedRateLimits uses up a limit of two requests on the first host. The other hosts must then reject the client if the limit
@@ -86,20 +86,21 @@ func (l *lab) checkTLSResumption(first *hosts.Host, others ...*hosts.Host) {
 
 // checkCookieAndHashAffinity checks that all hosts send a client to the same pod, with affinity cookies and with consistent hashing.
 func (l *lab) checkCookieAndHashAffinity() {
-	for _, name := range []string{"cookie", "persistent", "hash"} {
+	// The Ingresses "cookie" and "persistent" use cookies, in balanced and in persistent mode. The Ingress "hash" hashes the client IP.
+	for _, ingressName := range []string{"cookie", "persistent", "hash"} {
 		// Try at least eight clients, and continue until each pod has got one.
 		clientsPerPod := map[string]int{}
 		for clientCount := 0; clientCount < 8 || len(clientsPerPod) < len(l.pods); clientCount++ {
 			c := l.newClient()
-			first := c.get(l.hosts[0].Address, name)
+			first := c.get(l.hosts[0].Address, ingressName)
 			c.cookie, _, _ = strings.Cut(first.Header.Get("Set-Cookie"), ";")
 			clientsPerPod[first.Body]++
 			if !slices.Contains(l.pods, first.Body) || clientsPerPod[first.Body] > 100 { // Give up if one pod gets all clients.
-				l.t.Fatalf("%s: the clients get %v", name, clientsPerPod)
+				l.t.Fatalf("%s: the clients get %v", ingressName, clientsPerPod)
 			}
 			for _, h := range l.hosts[1:] {
-				if got := c.get(h.Address, name).Body; got != first.Body {
-					l.t.Errorf("%s: %s sends the client of %s to %s", name, h.Name, first.Body, got)
+				if got := c.get(h.Address, ingressName).Body; got != first.Body {
+					l.t.Errorf("%s: %s sends the client of %s to %s", ingressName, h.Name, first.Body, got)
 				}
 			}
 		}
@@ -140,7 +141,8 @@ func (l *lab) checkGroupTrafficStats() {
 		}
 		return nil
 	})
-	// Run commands on host c. The table maps the arguments to a part of the expected output. There is no host z.
+	// Run commands on host c. The table maps the arguments to a part of the expected output. There is no host z, so the error for that name
+	// must list the valid ones.
 	for args, want := range map[string]string{
 		"status": "unknown-host: ", // c must report the requests for the unknown hostname, although only a and b have seen them
 		"top":    "GROUP", "top --host b": "req/s, ", "top --host z": `"z"; write one of [c a b]`,
@@ -249,7 +251,8 @@ func TestQuotaSurvivesNetworkPartition(t *testing.T) {
 	l.MoveVIP(a)
 	quotaClient.useQuota(l.Address(hosts.VIP), 10)
 	l.MoveVIP(b)
-	// Asking a host for the usage is itself a counted request. So a must learn of the request to b, and then b of the request to a.
+	// awaitCountedBy asks each host by sending it one more counted request. So a must learn of the request to b, and then b must learn of the
+	// request to a.
 	quotaClient.awaitCountedBy(b, a, b)
 
 	t.Log("the hosts cannot reach each other")

@@ -202,9 +202,9 @@ func testWrongKubeconfig(p *pair) {
 	p.a.Run("reload")
 	p.awaitDegraded(p.a, health.WrongCluster)
 	p.awaitOwner(p.b, "new")
-	// `headgate accept` accepts one thing per call, and AwaitText repeats it until the output contains the text. The first call accepts that
-	// the routes are gone, because green has no Ingresses yet. The next call refuses to make the empty green the group's cluster, and advises
-	// to correct the kubeconfig.
+	// Each call of `headgate accept` accepts one thing, and AwaitText repeats the command until its output contains the text.
+	//  1. The first call accepts that the routes are gone, because green has no Ingresses yet.
+	//  2. The second call would make green the group's cluster. It must refuse that for an empty cluster, and blame the kubeconfig.
 	product.AwaitText(p.t, "correct its kubeconfig", func() string { return p.a.Output("accept") })
 	// Even if host b cannot read blue, it is a better owner than a host that reads the wrong cluster.
 	p.blue.setFault(unavailable, p.b) // Blue becomes unavailable to host b only.
@@ -233,9 +233,10 @@ func testEmptyCluster(p *pair) {
 	p.b.StartDaemon()
 	p.b.StartVIP()
 	p.awaitDegraded(p.b, health.RoutesMissing)
+	// Restart the daemon of host a. Keep it down until the VIP process stops waiting for it, and reports it as lost.
 	p.a.Stop()
-	p.awaitFact(p.a, grade.DaemonLost) // waits out the grace period for a daemon restart
-	p.a.LaunchDaemon()                 // starts the daemon without waiting until it is ready
+	p.awaitFact(p.a, grade.DaemonLost)
+	p.a.LaunchDaemon() // starts the daemon without waiting until it is ready
 	p.awaitDegraded(p.a, health.DeletionHeld)
 	p.requireOwnerStays(p.a, "blue")
 }
@@ -265,11 +266,12 @@ func testTwoStaleHosts(p *pair) {
 	p.a.StartVIP()
 	p.awaitOwner(p.a, "new")
 
-	// Host a must keep the VIP even when it cannot reach most nodes, if the daemon of host b is stopped. Only a daemon probes the nodes, so
-	// nothing shows that host b would do better.
+	// Only a daemon probes the Kubernetes nodes. So with the daemon of host b stopped, nothing shows that b can reach them. Host a must then
+	// keep the VIP, even if it cannot reach most nodes itself.
 	p.b.Stop()
 	p.awaitFact(p.b, grade.DaemonLost)
-	// The lab has no nodes. So stop the daemon of host a, and send its report of unreachable nodes to the VIP process from here.
+	// The lab has no nodes that could fail. So the test stops the daemon of host a, and takes its place: it tells the VIP process that most
+	// nodes are unreachable.
 	p.a.Stop()
 	ignoreChanges := func() {}
 	daemon := noderoutes.NewClient(vipSocket(p.a), ignoreChanges, slog.New(slog.DiscardHandler))
