@@ -105,8 +105,8 @@ func TestSiteGeneratesMatchingManifestsAndNginxConfig(t *testing.T) {
 
 // Other tools read the JSON summary, so its keys must stay stable. A row that did not run must appear as null.
 //
-// In samples and counts, each pair is {base, candidate}, the two proxies that are compared. The summary reports candidate / base. That is 1
-// and 3 for the two samples, so their median is 2.
+// A sample or a count is a pair {base, candidate}, with one value for each of the two compared proxies. The summary reports the ratio
+// candidate / base. The two samples here have the ratios 1 and 3, so their median is 2.
 func TestResultKeys(t *testing.T) {
 	timed := rowResult{row: row{key: "static_1"}, samples: []sample{{{cpu: 10}, {cpu: 10}}, {{cpu: 10}, {cpu: 30}}}}
 	counted := rowResult{row: row{key: "static_1"}, counts: [][2]float64{{200, 300}}}
@@ -193,7 +193,8 @@ func TestCostOfSeveralWorkers(t *testing.T) {
 	}
 }
 
-// A row can name another row, its twin, in referenceRow. Its limit is then the twin's CPU ratio plus its own budget: here 1.10 + 0.05.
+// A row can name another row, its twin, in referenceRow. The row's CPU ratio may then exceed the twin's by at most its budget. Here the
+// twin has the ratio 1.10 and the budget is 0.05, so the limit is 1.15.
 func TestBudgetIsRelativeToTheTwinRow(t *testing.T) {
 	// The base proxy always takes 100 ns, so a candidate with 110 ns has the ratio 1.10. budgetCell prints the limit for the result table.
 	resultWithCPU := func(r row, cpu time.Duration) rowResult {
@@ -208,9 +209,9 @@ func TestBudgetIsRelativeToTheTwinRow(t *testing.T) {
 	}
 }
 
-// longValue returns a template for the long values in requests, and fillInSerial puts a request's serial number into it. The number must
-// stay out of the first 150 bytes. It is placed where LuaJIT's string hash does not look, so that all values collide, which is the worst
-// case for the proxy.
+// longValue returns a template for the long values in requests, and fillInSerial puts a request's serial number into it. LuaJIT hashes only
+// a few bytes of a long string. The number comes after byte 150, where the hash does not look, so that all values collide. That is the
+// worst case for the proxy.
 func TestLongValuesDifferOnlyNearTheEnd(t *testing.T) {
 	a, b := fillInSerial(longValue(), 1), fillInSerial(longValue(), 987654)
 	if len(a) != 200 || len(b) != 200 {

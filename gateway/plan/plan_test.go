@@ -66,8 +66,7 @@ func putObject(d *Desired, o *luastate.Object) {
 }
 
 // Each case changes the applied state (a) or the desired state (d), and lists the reasons for which nginx must then be reloaded. nil means
-// no reload. A profile or a log phase that is not needed any more simply stays in nginx.conf, so removing it needs no reload. A profile's
-// Identity names its TLS settings for backends.
+// no reload. A profile that is not needed any more simply stays in nginx.conf, so removing it needs no reload.
 func TestReloadReasons(t *testing.T) {
 	for name, tc := range map[string]struct {
 		change func(*Applied, *Desired)
@@ -84,6 +83,7 @@ func TestReloadReasons(t *testing.T) {
 			}, []Reason{NewProfile}},
 		"profile changed": {
 			func(_ *Applied, d *Desired) { d.Config.Profiles["p2"] = "h2'" }, []Reason{NewProfile}},
+		// A profile's Identity names its TLS settings for backends.
 		"new identity": {
 			func(_ *Applied, d *Desired) { addProfile(&d.Config, model.Profile{Identity: "a"}) }, []Reason{NewIdentity}},
 		"new profile of a known identity": {
@@ -100,8 +100,9 @@ func TestReloadReasons(t *testing.T) {
 		"identity no longer used": {
 			func(a *Applied, _ *Desired) { addProfile(&a.Config, model.Profile{Identity: "a"}) }, nil},
 		// Limited is set while any Service has a concurrency limit. The first limit needs a reload, which is reported as NewProfile.
-		"first limit added":   {func(_ *Applied, d *Desired) { d.Config.Limited = true }, []Reason{NewProfile}},
-		"last limit removed":  {func(a *Applied, _ *Desired) { a.Config.Limited = true }, nil},
+		"first limit added":  {func(_ *Applied, d *Desired) { d.Config.Limited = true }, []Reason{NewProfile}},
+		"last limit removed": {func(a *Applied, _ *Desired) { a.Config.Limited = true }, nil},
+		// LogPhase is set if Lua must run at the end of each request, for example for metrics. Like a profile, an unused log phase stays.
 		"log phase added":     {func(_ *Applied, d *Desired) { d.Config.LogPhase = true }, []Reason{LogPhase}},
 		"log phase unchanged": {func(a *Applied, d *Desired) { a.Config.LogPhase, d.Config.LogPhase = true, true }, nil},
 		"log phase removed":   {func(a *Applied, _ *Desired) { a.Config.LogPhase = true }, nil},

@@ -265,6 +265,7 @@ func TestReportUsesAnnotationNames(t *testing.T) {
 		`proxy-next-upstream: error http_502`:        "    ~ path prefix /: proxy-next-upstream error timeout -> error http_502\n",
 		`denylist-source-range: 192.0.2.7`:           "    ~ path prefix /: denylist-source-range (none) -> 192.0.2.7\n",
 		`rewrite-target: "https://shop.example/new"`: "rewrite-target https://shop.example/new, from Ingress shop/web\n",
+		// Custom balancing settings give the route an upstream of its own, so the report lists its endpoint as added too.
 		`affinity: cookie`:                           "    + affinity: cookie\n    + endpoint 192.0.2.10:8080\n",
 		`load-balance: ewma`:                         "    + load-balance: ewma\n    + endpoint 192.0.2.10:8080\n",
 		`upstream-hash-by: $request_uri$http_x_user`: "    + upstream-hash-by: $request_uri$http_x_user\n",

@@ -125,7 +125,7 @@ func fullModel(certificate []byte) *model.Model {
 	}
 	restricted := route(model.PathPrefix, "/guarded")
 	restricted.Clients = clients.ID
-	restricted.PeerHost = "$host.internal"
+	restricted.PeerHost = "$host.internal" // the Host header for the backend
 	restricted.Profile.PeerHost = true
 	restricted.Profile.Protocol = model.ProtocolFastCGI
 	restricted.Profile.Identity = ""
@@ -167,7 +167,7 @@ func fullModel(certificate []byte) *model.Model {
 			{Name: "a.test", TLS: true, HSTS: true, Passthrough: true, Certificate: "shop/tls", Routes: []*model.Route{
 				route(model.PathExact, "/exact"), route(model.PathPrefix, "/new"), restricted, hostOverride, regexRewrite, externalRewrite,
 				broken, withFilters,
-			}, Rest: &model.Route{Inline: []model.Inline{model.RedirectHTTPS{Status: 308}}, Source: broken.Source}},
+			}, Rest: &model.Route{Inline: []model.Inline{model.RedirectHTTPS{Status: 308}}, Source: broken.Source}}, // Rest is the fallback route
 		},
 		Upstreams: sorted.Of(
 			&model.Upstream{
@@ -485,7 +485,7 @@ func fieldsUnreadByLua() map[string]string { return map[string]string{} }
 // an element of a host's "rules" as rule.x.
 //
 // Among the keys, "guarded" wraps a route that has an IP allow-list, and "stepped" wraps a route that has filters. "elder" holds the path
-// prefixes over which a more specific regex may win.
+// prefixes over which a more specific regex may win, as /api/v[12] does over /api.
 func luaVariableNames() map[string]string {
 	return map[string]string{
 		"host": "decoded|host|paths", "host elder": "outrankable", "host rules": "rule", "host routes": "pushed|decoded|route",
@@ -543,8 +543,8 @@ func TestLuaReadsEveryField(t *testing.T) {
 		return lines.String()
 	}
 	for objectPath, names := range fieldsByPath {
-		// Objects under the key "stepped" are read like objects under "guarded", and a host's fallback route ("rest") is read like its other
-		// routes.
+		// Lua uses the same variable names for "stepped" as for "guarded", and for a host's fallback route ("rest") as for its other routes. So
+		// luaVariableNames lists only the second of each pair.
 		objectPath = strings.NewReplacer("stepped", "guarded", "host rest", "host routes").Replace(objectPath)
 		for name := range names {
 			// Filters ("steps") and their shared values are read by many modules, so accept any variable name.

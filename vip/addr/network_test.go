@@ -15,11 +15,12 @@ import (
 	"headgate/vip/addr"
 )
 
-// uplink is a test host whose interface has no address of its own, a setup that saves public IP addresses. It has only a default route
-// to a router. Its virtual IP addresses (VIPs) have a prefix length, so that addr.Set adds a route to their subnet.
+// uplink is a test host whose interface eth0 (iface) has no address of its own, a setup that saves public IP addresses. It has only a
+// default route to a router. Its virtual IP addresses (VIPs) have a prefix length (Bits), so that addr.Set adds a route to their subnet.
 //
-// The host and the router are network namespaces. apply makes its arguments the host's only VIPs, so apply() removes them all.
-// connect(t, client, server, ip) opens a TCP connection between two namespaces, and returns the connection's source address.
+// The host and the router are network namespaces, and Do runs a function inside one. apply makes its arguments the host's only VIPs, so
+// apply() removes them all. connect(t, client, server, ip) opens a TCP connection between two namespaces, and returns the connection's
+// source address.
 type uplink struct {
 	*host
 	router *netns.Namespace
@@ -146,14 +147,14 @@ func TestSubnetRouteIsAddedOnlyWithoutAHostAddress(t *testing.T) {
 	}
 }
 
-// After a VIP has moved to another host, it stays on the loopback interface while its connections drain. The subnet route must stay
-// for that time. New outgoing connections must use a VIP that is still on the uplink as their source.
+// After a VIP has moved to another host, it stays on the loopback interface while its connections drain. The subnet route must stay for
+// that time. New outgoing connections must use a VIP that is still on eth0 as their source.
 func TestSubnetRouteStaysWhileConnectionsDrain(t *testing.T) {
 	u := newUplink(t)
 	moved, remaining := onEth0(publicVIP4), onEth0(publicVIP4.Next())
 	moved.Bits, remaining.Bits = 29, 29
 	u.apply(moved, remaining)
-	// The first VIP moves away: it is put on the loopback interface, and removed from the uplink.
+	// The first VIP moves away: it is put on the loopback interface, and removed from eth0.
 	u.AddAddress(t, "lo", netip.PrefixFrom(publicVIP4, 32))
 	u.apply(remaining)
 	if from := connect(t, u.Namespace, u.router, router4.Addr()); from != remaining.IP {
@@ -171,7 +172,7 @@ func TestSubnetRouteStaysWhileConnectionsDrain(t *testing.T) {
 // A host can lose its own address, for example when a DHCP lease expires. It then cannot respond on a /32 VIP, unless it has another route.
 // With arp_ignore=2, even a route is not enough. UnreachableReason must explain both cases, and return "" if the VIP is reachable.
 func TestUnreachableReason(t *testing.T) {
-	h := newHost(t, host4) // The host has 192.0.2.2/24, and vip4 is 192.0.2.10.
+	h := newHost(t, host4) // host4 is the host's own address, 192.0.2.2/24. vip4 is 192.0.2.10.
 	wantReason := func(when, want string) {
 		t.Helper()
 		h.apply(onEth0(vip4))

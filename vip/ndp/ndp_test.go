@@ -284,7 +284,7 @@ func TestConflicts(t *testing.T) {
 		announce(t, rivalLink)
 	}
 	l.awaitDelivery(link, rivalLink)
-	for range 2 { // one conflict for each watched address
+	for range 2 { // the channel keeps only the latest conflict for each of the two watched addresses
 		c := awaitConflict(t, link)
 		if c.HardwareAddr.String() != l.rival.HardwareAddr(t, iface).String() || time.Since(c.At) > waitTimeout {
 			t.Errorf("conflict %+v, want the rival's", c)
@@ -333,10 +333,10 @@ func TestLinkSurvivesRecreatedInterface(t *testing.T) {
 	if err := link.Announce(vip); !errors.Is(err, ether.ErrNoInterface) {
 		t.Errorf("got %v, want ErrNoInterface", err)
 	}
-	// Leave the interface missing for a while, to prove that the link's reader does not give up.
+	// Leave the interface missing for a while, to prove that the goroutine that receives the link's packets does not give up.
 	time.Sleep(250 * time.Millisecond)
 	l.lan.Join(t, l.local, iface)
-	// The local link sends nothing here, so its reader must find the new interface on its own.
+	// The local link sends nothing here, so it must notice the new interface merely by receiving.
 	netns.Eventually(t, waitTimeout, "a conflict on the new interface", func() bool {
 		announce(t, rivalLink)
 		select {
@@ -379,7 +379,7 @@ func TestChangedHardwareAddressIsAnnounced(t *testing.T) {
 	if err := l.local.Netlink().LinkSetHardwareAddr(l.local.Link(t, iface), changed); err != nil {
 		t.Fatal(err)
 	}
-	link.Watch([]netip.Addr{vip})
+	link.Watch([]netip.Addr{vip}) // the announcement with the new address must not be mistaken for another host's
 	announce(t, link)
 	netns.Eventually(t, waitTimeout, "the client knows the new address", func() bool {
 		return l.client.Neighbour(t, iface, vip).String() == changed.String()
@@ -439,8 +439,8 @@ func TestAThousandAnnouncements(t *testing.T) {
 	}
 }
 
-// After an interface comes up, its link-local address is tentative for a second or two, during duplicate address detection (DAD). The NDP
-// library's own Listen would fail in that time, but probes and announcements must work. The test prolongs the time with dad_transmits.
+// After an interface comes up, its link-local address is tentative for a second or two, during duplicate address detection (DAD). No socket
+// can bind to the address in that time, but probes and announcements must work. The test prolongs the time with dad_transmits.
 func TestLinkWorksWithTentativeLinkLocalAddress(t *testing.T) {
 	l := newLab(t)
 	l.rival.AddAddress(t, iface, netip.PrefixFrom(vip, 128))
@@ -473,10 +473,10 @@ func TestAnnouncementsOnOtherInterfacesAreIgnored(t *testing.T) {
 	for range 20 {
 		announce(t, linkOnOtherLAN)
 	}
-	// Those announcements have been processed when awaitDelivery returns, because its own packets arrive after them. The link also watches a
-	// second address, which nobody announces.
+	// Watching a further address, which nobody announces, must not cause a conflict either.
 	second := netip.MustParseAddr("2001:db8::11")
 	link.Watch([]netip.Addr{vip, second})
+	// The announcements have been processed when awaitDelivery returns, because its own packets arrive after them.
 	l.awaitDelivery(link, rivalLink)
 	assertNoConflict(t, link)
 }

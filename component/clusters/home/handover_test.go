@@ -23,14 +23,15 @@ import (
 // green inherit the IP addresses and sticky sessions of their counterparts in blue. Both clusters get the manifests from siteManifests:
 //
 //   - The Ingress "shop" (created in 2020) serves shop.test/ with the TLS Secret "tls" and a sticky cookie in the mode "persistent".
-//   - The Ingress "rival" (created in 2021) asks for the same path, and loses. Only its manifest has the text "Prefix, path: /,".
+//   - The Ingress "rival" (created in 2021) asks for the same path, and loses.
 //   - The Ingress "admin" protects shop.test/admin with the Secret "users", which holds the user ada and a key for login cookies.
 //   - A Gateway has an address from the pool. Its HTTPRoute serves blog.test with sticky sessions.
 //   - The Service "web" is the backend of all routes. The LoadBalancer Service "db" (Services[0]) accepts only clients in 10.0.0.0/8.
 //
-// A handover has three methods that matter here. h.next(from, objects, webhookSecret) computes the handover for a move from the state from
-// to a cluster with the given objects. h.changesTo(objects) returns the objects that inherit something, and withObjects puts those into a
-// snapshot. h.withoutFinished(objects) drops the entries that the cluster no longer needs, and returns h itself if it drops none.
+// A handover has three methods that matter here:
+//   - h.next(current, objects, webhookSecret) computes the handover from the current home to a cluster with the given objects.
+//   - h.changesTo(objects) returns the objects that inherit something. withObjects puts them into a snapshot.
+//   - h.withoutFinished(objects) drops the entries that the cluster no longer needs. It returns h itself if it drops none.
 
 // objectsOf reads manifests as if they had been applied to the named cluster. The objects' UIDs differ between clusters.
 func objectsOf(t *testing.T, cluster, text string) *snapshot.Snapshot {
@@ -183,11 +184,12 @@ func TestLosses(t *testing.T) {
 	for _, c := range []struct{ name, old, replacement, want string }{
 		{"equal manifests", "", "", ""},
 		{"a renamed Ingress", "name: admin", "name: backoffice", ""},
+		// Only the Ingress "rival" has the text "Prefix, path: /,", so this case and a later one change just its path.
 		{"a new path", "Prefix, path: /,", "Prefix, path: /new,", ""},
 		{"a missing path", "path: /admin", "path: /other", "route"},
 		{"a missing password file", "{name: users}", "{name: others}", "route"},
 		{"a missing hostname of a route", "blog.test", "news.test", "route"},
-		{"another winner", "2021-", "2019-", "conflict"}, // changes a creation time, and the older object wins a conflict
+		{"another winner", "2021-", "2019-", "conflict"}, // makes "rival" older than "shop", so that it wins the path
 		{"no password", "nginx.ingress.kubernetes.io/auth-", "example.org/was-", "check"},
 		{"other users", "ada:", "eve:", "check"},
 		{"an open path below a protected one", "Prefix, path: /,", "Prefix, path: /admin/api,", "check"},

@@ -89,9 +89,10 @@ func TestPrecedenceOfPolicies(t *testing.T) {
 	}
 }
 
-// a/app is an ExternalName Service, an alias for b/vault. If its external name certainly refers to b/vault, the policy of b/vault applies,
-// even if the alias has a policy too. The verified hostname shows which policy applies: vault.example is that of b/vault, and app.example
-// that of the alias.
+// a/app is an ExternalName Service, an alias for b/vault. The policy of b/vault applies to requests for the alias, even if the alias has a
+// policy too. That holds only if the external name cannot mean anything but b/vault, as with vault.b.svc.
+//
+// The verified hostname shows which policy applies: vault.example is that of b/vault, and app.example that of the alias.
 func TestExternalNameHonoursThePolicyOfItsTarget(t *testing.T) {
 	s := newScene(t)
 	s.putGateway(webListener)
@@ -183,17 +184,17 @@ func deliveryOf(m *model.Model, h *model.Host) (delivery.Filter, delivery.TLS) {
 	return d, m.Shared[at].Value.(delivery.TLS)
 }
 
-// putV1alpha2Policy creates a BackendTLSPolicy in the old API version v1alpha2, whose fields have other names. It decodes the spec into
-// that version's type, and Trim converts the result to headgate's own form.
+// putV1alpha2Policy creates a BackendTLSPolicy in the old API version v1alpha2, whose fields have other names.
 func (s scene) putV1alpha2Policy(name, spec string) {
 	s.t.Helper()
 	kind, _ := snapshot.KindNamed("BackendTLSPolicy")
-	list := kind.ListAt("v1alpha2")
-	api := list.New()
-	if err := yaml.UnmarshalStrict([]byte("spec: {"+spec+"}"), api); err != nil {
+	v1alpha2 := kind.ListAt("v1alpha2")
+	apiObject := v1alpha2.New()
+	if err := yaml.UnmarshalStrict([]byte("spec: {"+spec+"}"), apiObject); err != nil {
 		s.t.Fatal(err)
 	}
-	policy, err := list.Trim(api)
+	// Trim converts the API object to headgate's own form.
+	policy, err := v1alpha2.Trim(apiObject)
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -218,9 +219,8 @@ func TestProblemsOfV1alpha2NameItsFields(t *testing.T) {
 	}
 }
 
-// headgate does not support a policy whose target is a Service in another namespace. But the policy's author expects TLS, so the traffic
-// from the policy's namespace to that Service fails closed. That is the traffic of the routes and Gateways in that namespace. It flows
-// again when the Service gets a policy in its own namespace.
+// headgate does not support a policy whose target is a Service in another namespace. But the policy's author expects TLS, so the routes and
+// Gateways of the policy's own namespace fail closed for that Service. They work again once the Service has a policy in its namespace.
 //
 // Here the Service is b/app. The route b/own serves it as the host b, and the route c/guest as the host c.
 func TestAPolicyForAnotherNamespaceClosesOnlyItsOwnTraffic(t *testing.T) {
@@ -228,7 +228,7 @@ func TestAPolicyForAnotherNamespaceClosesOnlyItsOwnTraffic(t *testing.T) {
 	s := newScene(t)
 	s.putGateway("{name: web, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: All}}}")
 	s.putReferenceGrant("b/all", "HTTPRoute", "c", "kind: Service") // lets the HTTPRoutes of namespace c use the Services of b
-	s.Spec("HTTPRoute b/own", toEdge, "hostnames: [b]", toApp)
+	s.Spec("HTTPRoute b/own", toEdge, "hostnames: [b]", toApp)      // toApp is a rule for the Service app in the route's namespace
 	s.Spec("HTTPRoute c/guest", toEdge, "hostnames: [c], rules: [{backendRefs: [{name: app, namespace: b, port: 80}]}]")
 	s.putV1alpha2Policy("c/policy", toB)
 	s.expect("policy = edge !Accepted:Invalid", "policy problems = spec.targetRef.namespace")

@@ -71,8 +71,8 @@ func TestAWaitingListenerHasAPlaceholder(t *testing.T) {
 	s.expectCertificates("@acme/x.example [x.example]; placeholder [y.example]")
 }
 
-// Unlike an HTTPS listener, a TLS listener stays closed while it waits for ACME. Without a certificate, the listener would act as a
-// passthrough listener. ACME challenges do not need it to be open.
+// Unlike an HTTPS listener, a TLS listener stays closed while it waits for ACME. If it were open without a certificate, it would pass TLS
+// through instead of terminating it. ACME challenges do not need it to be open.
 func TestAWaitingTLSListenerIsClosed(t *testing.T) {
 	s := newScene(t)
 	s.UseACME(claim.ACME{On: true, Domains: []string{"example"}})
@@ -166,6 +166,7 @@ func TestAnIngressFallsBackToTheDefaultCertificate(t *testing.T) {
 
 // The listener references a missing Secret, and its Gateway lacks the ACME annotation. If ACME has issued a certificate earlier, the
 // listener must serve it, with a warning that it is not renewed. The listener must not order a new one.
+// The map's key is the listener's hostname field, if it has one.
 func TestAListenerThatLosesItsAnnotationKeepsItsCertificate(t *testing.T) {
 	for hostname, want := range map[string]string{
 		"hostname: x.example, ":   "@acme/x.example; CertificateNotRenewed; InvalidCertificateRef",
@@ -197,8 +198,9 @@ func TestTheCertificateOfAnotherHostDoesNotMakeAListenerProgrammed(t *testing.T)
 	s.expect("edge.web = 0 !Programmed:Invalid !ResolvedRefs:InvalidCertificateRef")
 }
 
-// Without the annotation, the listener's own Secret serves x.example. An earlier ACME certificate only fills in for y.example, which
-// that Secret does not cover, and a staging certificate is not used at all.
+// The Gateway lacks the ACME annotation, but a wildcard certificate that ACME issued earlier is still stored. The listener's own Secret
+// must serve x.example. The stored certificate may serve only y.example, which that Secret does not cover. If the stored certificate comes
+// from staging, it is not used at all.
 func TestAStoredCertificateDoesNotDisplaceTheSecretOfAListenerWithoutAnnotation(t *testing.T) {
 	s := newScene(t)
 	s.UseACME(claim.ACME{On: true})

@@ -105,7 +105,8 @@ func (s scene) expectClosed(want string) *compose.Result {
 	})
 	for _, p := range r.Problems {
 		// `headgate status` cuts a line at 400 characters, of which the names of the object and of its field take up to 160. The advice must fit
-		// into the rest. Only the end of the message may be cut off: it starts at "; so does", and names the annotation that accepts the risk.
+		// into the rest. A message ends with "… removing it lets everybody in, unless you first …; so does ANNOTATION". Only the last part,
+		// which names the annotation that accepts the risk, may be cut off.
 		const maxAdviceLength = 400 - 160
 		advice, _, _ := strings.Cut(p.Message, "; so does")
 		if p.Reason == problem.ForeignAccessControl && len(advice) > maxAdviceLength {
@@ -165,6 +166,7 @@ func TestForeignPolicies(t *testing.T) {
 		{securityPolicy + "a/p", jwt + targetRef("HTTPRoute", "shop, namespace: b"), "", ""},
 		{istioPolicy + "a/p", targetRef("Gateway", "edge"), allOfEdge, ""},
 		{istioPolicy + "a/p", "action: AUDIT, " + targetRef("Gateway", "edge"), "", "has no effect"},
+		// An Istio policy that selects workloads or targets a Service closes nothing, unless its selector names a Gateway.
 		{istioPolicy + "a/p", "selector: {matchLabels: {team: red}}", "", ""},
 		{istioPolicy + "a/p", "selector: {matchLabels: {gateway.networking.k8s.io/gateway-name: edge}}", allOfEdge, ""},
 		{istioPolicy + "a/p", "selector: {matchLabels: {istio.io/gateway-name: edge}}", allOfEdge, ""},
@@ -234,8 +236,8 @@ func TestForeignAnnotationsOnGatewayAPI(t *testing.T) {
 	}
 }
 
-// Some annotations suggest that the backends were not meant to be public, for example by asking for an internal load balancer.
-// They must cause a warning, but close no route.
+// Some annotations suggest that the backends were not meant to be public. They ask for an internal load balancer, for example, or for a
+// redirect that would keep clients from the backend. They must cause a warning, but close no route.
 func TestPrivateEntryPointsAreWarnings(t *testing.T) {
 	for annotation, warns := range map[string]bool{
 		"traefik.ingress.kubernetes.io/router.entrypoints: internal":       true,

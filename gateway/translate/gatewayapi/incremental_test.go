@@ -35,7 +35,8 @@ func randomEdits() [][2]string {
 		// A parent is a Gateway or a ListenerSet, optionally narrowed to a listener or a port.
 		parent = "{<name: <g|h>, namespace: a|name: g, namespace: <a|b>|kind: ListenerSet, name: s, namespace: <a|b>><||, " +
 			"sectionName: one|, port: 443>}"
-		parents          = "useDefaultGateways: <None|None|All>, parentRefs: [" + parent + "<|, " + parent + ">]"
+		parents = "useDefaultGateways: <None|None|All>, parentRefs: [" + parent + "<|, " + parent + ">]"
+		// The leading empty options mean that most objects get neither of the next two annotations.
 		policyAnnotation = "<||||headgate.io/policies: '<p|q|a/p|p, b/q>'>"
 		acme             = "<||headgate.io/acme: '<true|true|false>',> "
 		backend          = "backendRefs: [{name: app, <||namespace: b,> port: <80|80|53>}]"
@@ -87,7 +88,7 @@ func randomEdits() [][2]string {
 			"SecurityPolicy.gateway.envoyproxy.io <a|b>/p",
 			"spec: {<jwt|cors>: {}, targetRefs: [{kind: <Gateway|ListenerSet|HTTPRoute|TCPRoute>, name: <g|s|p><||, sectionName: one>}]}",
 		},
-		// The address 192.0.2.300 and the pause "soon" are invalid.
+		// The address 192.0.2.300 and the breaker's pause "soon" make the policy invalid.
 		{
 			"EdgePolicy <a|b>/<p|q>",
 			"spec: {shareWith: [<a|b|'*'>], <|clients: {allow: [192.0.2.<1|2|300>]},|authenticate: [{basic: {secret: users}}],> breaker: " +
@@ -159,12 +160,13 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 			got, want := s.Build(), s.FromScratch()
 			comparedHosts += len(got.Model.Hosts)
 			for part, values := range map[string]struct{ got, want any }{
-				"model":         {string(composetest.Dump(got)), string(composetest.Dump(want))},
-				"listeners":     {got.Model.Gateways, want.Model.Gateways},
-				"problems":      {string(composetest.Problems(got)), string(composetest.Problems(want))},
-				"status":        {got.Report, want.Report},
-				"policies":      {got.Policies, want.Policies},
-				"shared":        {slices.Concat(got.Model.Shared), slices.Concat(want.Model.Shared)}, // Concat turns an empty list into nil.
+				"model":     {string(composetest.Dump(got)), string(composetest.Dump(want))},
+				"listeners": {got.Model.Gateways, want.Model.Gateways},
+				"problems":  {string(composetest.Problems(got)), string(composetest.Problems(want))},
+				"status":    {got.Report, want.Report},
+				"policies":  {got.Policies, want.Policies},
+				"shared":    {slices.Concat(got.Model.Shared), slices.Concat(want.Model.Shared)}, // Concat turns an empty list into nil.
+				// These are the ConfigMaps and Secrets that other objects reference.
 				"named objects": {fmt.Sprint(got.ConfigMaps, got.BackendSecrets), fmt.Sprint(want.ConfigMaps, want.BackendSecrets)},
 			} {
 				if !reflect.DeepEqual(values.got, values.want) {

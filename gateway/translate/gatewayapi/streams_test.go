@@ -24,7 +24,8 @@ import (
 //	53 old a/app/80#tcp4=6 =3
 //	443 old [a.example] [a/cert] a/app/80#tcp=1
 //
-// In the first example, the route "old" has port 53. It sends 6 of 9 connections to port 80 of the Service a/app, and rejects the other 3.
+// In the first example, the route "old" has port 53. Each backend is written as UPSTREAM=WEIGHT, and a weight without an upstream stands
+// for rejected connections. So 6 of 9 connections go to port 80 of the Service a/app, and the other 3 are rejected.
 // The second example is a TLS route, which also lists its server names and its certificates.
 //
 // The kernel forwards to an upstream that ends in "#tcp4" or "#udp4". The stream process forwards to one that ends in "#tcp".
@@ -96,8 +97,8 @@ func TestOldestTLSRouteWinsAServerName(t *testing.T) {
 	s.expectStreams("443 old [a.test] []"+app, "443 new [b.test] []"+app)
 }
 
-// Each route has 4,096 names on each of four listeners. Namespace a may have four such routes, the fourth of which is "last". Its fifth
-// route, "over", exceeds the limit. Namespace b is not affected.
+// A namespace may have 65,536 server names. Each route here has 4,096 names on each of four listeners, so four routes reach that limit.
+// "last" is the fourth route of namespace a, and "over" is its fifth. Namespace b is not affected.
 func TestServerNamesOfANamespaceAreBounded(t *testing.T) {
 	s := newScene(t)
 	var listeners, names []string
@@ -183,11 +184,11 @@ func TestWhenAStreamRouteFallsBack(t *testing.T) {
 		app      = "{name: app, port: PORT}"
 		other    = "{name: other, port: PORT}"
 		negative = "{name: other, port: PORT, weight: -1}"
-		// An edit that starts with this prefix "moves" the route: its parentRefs differ from the first version's, because they name the listener.
-		// A moved route falls back only if the invalid edit still lists the old backend.
+		// An edit with this prefix also changes the route's parentRefs, by naming the listener. Such a "moved" route falls back only if the
+		// invalid edit still lists the old backend.
 		moved = "parentRefs: [{name: edge, sectionName: KIND}], "
-		// Expected conditions of the route. A route that falls back is partly invalid if one of its new rules is valid. If none is, its condition
-		// is "Accepted:FallBack".
+		// Expected conditions of the route. After a fallback, they are `partly` if one of the new rules is valid, and "Accepted:FallBack" if none
+		// is. `refused` means that the route is not served at all.
 		partly  = "PartiallyInvalid:UnsupportedValue"
 		refused = "!Accepted:UnsupportedValue"
 	)
@@ -249,8 +250,8 @@ func TestWhenAStreamRouteFallsBack(t *testing.T) {
 				check("after a restart", s.Build())
 				s.Put(route+" a/db", nil)
 				s.Build()
-				// Restart returns the state that is saved on disk. Its field Kept holds the last valid versions, and must no longer have the deleted
-				// route. Classless is about Ingresses, so the comparison ignores it by copying it into the expected value.
+				// Restart returns the state that is saved on disk. Its field Kept holds the last valid versions, and must be empty now that the route
+				// is deleted. The comparison ignores Classless, which is a list of Ingresses.
 				saved := s.Restart()
 				if !saved.Kept.Equal(snapshot.Kept{Classless: saved.Classless}) {
 					t.Errorf("%+v outlives its route", saved)

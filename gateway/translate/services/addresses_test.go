@@ -74,8 +74,9 @@ func TestAssignedAddressesAreStable(t *testing.T) {
 	c.expect("r .1:25, q .3:25, p .64:25", "q: ", "r: ") // q and r are still in no pool
 }
 
-// headgate leaves a Service without a class alone if its status shows a host name, a node's address or an address outside the pools.
-// It adopts an address from its own pool, and never allocates an address that is in use.
+// A Service without a class may belong to another controller. headgate leaves it alone if its status shows a host name, a node's address or
+// an address outside the pools. If the status has an address from a pool, headgate adopts the Service with that address. It never allocates
+// an address that is in use.
 func TestOtherControllers(t *testing.T) {
 	c := newCluster(t, pool("lan", "192.0.2.1-192.0.2.9"))
 	c.apply("Node", "/n1", "", "status: {addresses: [{type: InternalIP, address: 192.0.2.2}]}")
@@ -98,7 +99,8 @@ func TestOtherControllers(t *testing.T) {
 	c.expect("ours .3:25")
 }
 
-// A Service already has an IPv4 address from another controller. It gets an IPv6 address only if it requires or names one.
+// A dual-stack Service already has an IPv4 address from another controller. Adding an IPv6 address would overwrite that controller's
+// status, so headgate does it only if the Service requires IPv6 or names an IPv6 address.
 func TestAnAdoptedStatusIsWrittenOnlyOnRequest(t *testing.T) {
 	const both = "ipFamilies: [IPv4, IPv6], ipFamilyPolicy: "
 	for _, tc := range []struct{ annotation, policy, want string }{
@@ -185,8 +187,8 @@ func TestAddressesOfTheEdge(t *testing.T) {
 	c.applyLoadBalancer("host", "", "loadBalancerIP: 192.0.2.2")
 	c.apply("ConfigMap", "n/tcp", "", "data: {'90': 'a/any:80'}")
 	c.applyLoadBalancer("vip", "", "loadBalancerIP: 192.0.2.1, ports: [{port: 22}, {port: 80}, {port: 90}]")
-	// "host" gets no address. Of the ports of "vip", only 22 is served, because 80 is the gateway's HTTP port, and the ConfigMap has taken 90.
-	// The served port "tcp 0.0.0.0:90" is that entry of the ConfigMap.
+	// "host" gets no address. Of the ports of "vip", only 22 is served: 80 is the gateway's HTTP port, and the ConfigMap has taken 90. Port 22
+	// is reserved for SSH only on the host's own addresses. The served port "tcp 0.0.0.0:90" is the entry of the ConfigMap.
 	problems := []string{"belongs to an edge host", "vip: the gateway serves http on port 80", "belongs to ConfigMap n/tcp"}
 	served := c.expect("tcp 0.0.0.0:90, vip .1:22, any .3:80", problems...)
 	c.expectPrinted(served.ServiceAddresses, "[{192.0.2.3 lan }]")
@@ -194,7 +196,7 @@ func TestAddressesOfTheEdge(t *testing.T) {
 	// While this host serves 192.0.2.3 for the Service "any", that address is among its local addresses. It must not be mistaken for the
 	// host's own address. So if the Service is deleted and created again, it must be able to get 192.0.2.3 again.
 	localAddresses := addresses("192.0.2.1", "192.0.2.2", "192.0.2.3")
-	// ForbidBackendAddresses takes this host's addresses, which replace OwnAddresses. The nil lists would be API servers and other edge hosts.
+	// Report the local addresses to the builder, where they replace OwnAddresses. The nil lists are for API servers and other edge hosts.
 	c.builder.ForbidBackendAddresses(localAddresses, nil, nil)
 	c.set("Service", "any", nil) // deletes the Service
 	c.settle()

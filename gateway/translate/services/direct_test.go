@@ -37,7 +37,8 @@ func TestDirectReturnFollowsVerdictAndStatus(t *testing.T) {
 	c.applyLoadBalancer("x", "", localPolicy)
 	c.applyEndpointSlice("x", "x", "{port: 25}",
 		"{addresses: [10.1.0.1], nodeName: n1}, {addresses: [10.1.0.2], nodeName: n2}, {addresses: [10.1.0.3], nodeName: n2}")
-	// expectAfterVerdict builds with the given verdict. It checks the addresses that must get ipMode VIP, and whether DSR is on.
+	// expectAfterVerdict builds with the given verdict. It checks the addresses that must get ipMode VIP, and whether DSR is on. While DSR is
+	// off, the result must name an obstacle, which is a text with the reason.
 	expectAfterVerdict := func(verdict forward.Verdict, wantVIPModeAddresses string, wantDirect bool, problems ...string) {
 		t.Helper()
 		c.builder.UseDirectVerdicts(map[forward.Key]forward.Verdict{smtp: verdict})
@@ -60,7 +61,7 @@ func TestDirectReturnFollowsVerdictAndStatus(t *testing.T) {
 		Addresses: addresses("192.0.2.1"), VIPModeAddresses: addresses("192.0.2.1"), WrittenByHeadgate: true,
 	})
 	expectAfterVerdict(forward.Verdict{Ready: true}, "[192.0.2.1]", dsrOn)
-	// A missing verdict does not end DSR, but an obstacle does. The obstacle's text continues the word "because" in the message.
+	// A missing verdict does not end DSR, but a verdict with an obstacle does. The problem's message is "…, because " plus the obstacle.
 	expectAfterVerdict(notKnownYet, "[192.0.2.1]", dsrOn)
 	expectAfterVerdict(forward.Verdict{Obstacle: "of a subnet"}, "[]", dsrOff,
 		"192.0.2.1 is served without direct return, because of a subnet")
@@ -118,6 +119,7 @@ func TestFailingNodesAreReported(t *testing.T) {
 	if d.Serves(smtp) || !d.Masquerades(smtp) || d.Obstacles[smtp] != "of a filter" {
 		t.Errorf("the fallback is not shown: %+v", d)
 	}
+	// Probes can detect a recovery only while the nodes accept the address. So the port stays On, and the address keeps ipMode VIP.
 	if !d.Ports[smtp].On || len(d.Addresses[keyOf("x")]) != 1 {
 		t.Errorf("the ipMode must stay VIP, or no probe could end the fallback: %+v", d)
 	}
@@ -150,6 +152,7 @@ func TestTheIPModeStaysVIPWhileConnectionsDrain(t *testing.T) {
 					t.Errorf("%s: want no direct return for new connections, got %+v", when, d)
 				}
 			}
+			// An obstacle arrives with the verdict, so in that case DSR is still on at this point.
 			if test.obstacle == "" {
 				expect("before the VIP process has answered", test.drains)
 			}

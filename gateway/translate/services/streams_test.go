@@ -44,9 +44,10 @@ func TestUpstreams(t *testing.T) {
 	// The endpoints use the target ports 1 (TCP) and 2 (UDP). 10.0.0.2 is missing because it is not ready.
 	c.expectPrinted(endpointsByUpstream(before),
 		"map[a/x/53#tcp4:[10.0.0.1:1] a/x/53#tcp6:[[fd00::1]:1] a/x/53#udp4:[10.0.0.1:2] a/x/53#udp6:[[fd00::1]:2]]")
-	// The UDP upstream is health-checked on the TCP port, and has the default affinity timeout.
-	udp4 := before.Upstreams.Slice()[2]
+	udp4 := before.Upstreams.Slice()[2] // the third in the list above
+	// The UDP upstream is health-checked on the TCP port.
 	c.expectPrinted(udp4.Check.Port, "1")
+	// The field ClientIP is the timeout of "sessionAffinity: ClientIP", which defaults to three hours.
 	c.expectPrinted(udp4.ClientIP, "3h0m0s")
 
 	// With publishNotReadyAddresses, 10.0.0.2 appears. The only IPv6 endpoint would create a loop, so the IPv6 upstreams disappear.
@@ -131,11 +132,13 @@ func TestPortMaps(t *testing.T) {
 	}
 	// Only the entry for port 1 is valid. Port 2 leads to a UDP port of the Service, so it refuses connections. The edge host needs port 22
 	// itself, nginx uses port 80, and "x" is not a number.
+	// Without the PROXY protocol, the kernel forwards the ports. It cannot forward IPv6 to this IPv4 Service, so [::] is not served.
 	applyTCPServices("'1': 'a/db:5', '2': 'a/db:6', '22': 'a/db:5', '80': 'a/db:5', x: 'a/db:5'")
 	c.expect("tcp 0.0.0.0:1, tcp 0.0.0.0:2 refused", "need port 22 themselves", "has no TCP port 6; write one of sql (5)",
 		"serves http on port 80", `"x" is not a port`)
 
-	// The entry for port 1 now lacks a namespace, so its last good value applies. Port 22 can be served on a virtual IP address.
+	// The entry for port 1 lacks a namespace, so its last good value applies. Port 22 is served, but only on the virtual IP address
+	// 192.0.2.10. UDP port 80 does not conflict with nginx.
 	applyTCPServices("'1': 'db:5', '22': 'a/db:5'")
 	c.apply("ConfigMap", "n/udp", "", "data: {'80': 'a/db:dns'}")
 	c.options.VIPs = addresses("192.0.2.10")

@@ -31,7 +31,7 @@ end
 describe("a login", function()
     local now, logged, cookie_jar -- the clock, the text of the error log, and the browser's cookies by name
     -- `method` is the login under test, `conf` its settings, and `route` the protected route. The method has these functions:
-    --   identify()  returns the claims of a valid session
+    --   identify()  returns the claims of a valid session, true if it has sent a response itself, or nil without a valid session
     --   sign_in()   redirects to the provider
     --   refuse()    returns the status for a request that cannot be redirected
     --   serve()     handles the paths below /.headgate/
@@ -128,6 +128,7 @@ describe("a login", function()
                 cookie_jar[cookie] = value ~= "" and value or nil
             end
         end
+        -- answer() sends the route's error page, whereas respond() sends the given body.
         function r.answer(_, status)
             r.status = status
             return true
@@ -218,7 +219,7 @@ describe("a login", function()
                 return { get = function() return provider end, call = call_provider, verify = verify }
             end,
         }
-        -- The argument is a fake of the services that the proxy offers to filters.
+        -- The argument is a fake of the PDK, the functions that the proxy offers to filters.
         method = require(METHOD_MODULE).new({
             now = clock, sign = identity, store = new_dict, max_header_bytes = 8192, defer = identity,
             counter = function(name, _, result)
@@ -255,6 +256,7 @@ describe("a login", function()
             assert.equal(200, request(SCRIPT).status)
             local redirected = request(PAGE)
             local query = query_of(redirected.location)
+            -- The recheck drops the scope offline_access, because that scope may need consent, which prompt=none forbids.
             assert.same({ "none", "ann", "b", "openid email" },
                 { query.prompt, query.login_hint, query.a, query.scope })
 
@@ -455,8 +457,8 @@ describe("a login", function()
     it("keeps its claims when userinfo refuses, but not for more than five minutes", function()
         log_in()
         responses.userinfo = { 403, "" }
-        -- The five minutes count from the first refusal, which happens at the first request of this loop. The second request comes 290
-        -- seconds after it, and the request below the loop 300 seconds after it.
+        -- The first request of this loop refreshes the session, and meets the first refusal. The groups must still be there 290 seconds
+        -- after that, and must be gone after 300 seconds.
         for _ = 1, 2 do
             now = now + 290
             assert.same({ "staff" }, request(SCRIPT).claims.groups)

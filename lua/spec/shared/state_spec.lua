@@ -57,7 +57,7 @@ describe("state", function()
         end
         -- Here, the body "100" is built into a list of 100 numbers. A list of more than 16 elements counts as large.
         local lists = worker_state:kind("thing", function(decoded)
-            return { ("x"):rep(decoded.n):byte(1, -1) } -- a list of n numbers
+            return { ("x"):rep(decoded.n):byte(1, -1) } -- byte() returns one number for each of the n characters
         end)
         push(1, "small", "a", "2")
         push(1, "in use", "a") -- points to the same body as "small"
@@ -70,8 +70,8 @@ describe("state", function()
     end)
 
     it("gives similar bodies different endings, to avoid collisions in LuaJIT's string table", function()
-        -- The pushed bodies all end in the same 200 bytes. state.lua appends padding to each before it decodes it, so the decoder must
-        -- never get the same last 8 bytes twice.
+        -- The pushed bodies all end in the same 200 bytes. Before decoding a body, state.lua appends padding that makes its end unique. So
+        -- the fake decoder must never see the same last 8 bytes twice.
         local endings = {}
         function worker_state.decode(text)
             assert.is_nil(endings[text:sub(-8)])
@@ -153,8 +153,8 @@ describe("state", function()
         push(1, "a", "h1", '{"n":1}')
         things:get("a", worker_state:stamp())
         -- The bodies are invalid JSON, JSON that is not an object, and an object whose build fails.
-        for revision, body in ipairs({ "nonsense", "7", '{"bad":true}' }) do
-            push(revision + 1, "a", "x" .. revision, body)
+        for i, body in ipairs({ "nonsense", "7", '{"bad":true}' }) do
+            push(i + 1, "a", "x" .. i, body)
             assert.equal(1, things:get("a", worker_state:stamp()).n)
             assert.is_string(report.errors["thing/a"])
         end

@@ -29,7 +29,8 @@ describe("every algorithm", function()
             for _ = 1, 400 do
                 local list, allowed_count = {}, 0
                 for i = 1, random(6) do
-                    -- Each position has its own range of addresses, so the addresses are unique, and some recur in the next round.
+                    -- Peer 1 gets an address from 10.0.0.11 to .19, peer 2 from .21 to .29, and so on. So the addresses are unique, and
+                    -- some recur in the next round.
                     list[i] = {
                         address = "10.0.0." .. random(9) + 10 * i, weight = random(3),
                         load = random(4), blocked = random(3) == 1,

@@ -71,32 +71,32 @@ func (p *fakeProvider) ca() string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: p.Certificate().Raw}))
 }
 
-// buildModel imitates the daemon, which builds a model that tells the Cache what to fetch. The model's Shared list has the providers in
-// specs, and its Upstreams have the addresses of their servers. Every hostname resolves to 127.0.0.1, except for refused.test, which gets
-// no address.
+// buildModel imitates the daemon, which tells the Cache what to fetch by giving it a model. The model's Shared list has one provider for
+// each of the specs, and its Upstreams have the addresses of the providers' servers. Every hostname resolves to 127.0.0.1, except for
+// refused.test, which gets no address.
 //
 // ca is the PEM content of the ConfigMap "ca", and known lists what the Cache has fetched so far.
 func buildModel(t *testing.T, specs []provider.Spec, ca string, known []*snapshot.Provider) *model.Model {
 	m := &model.Model{}
 	upstreams := map[model.UpstreamID]*model.Upstream{}
 	for _, spec := range specs {
-		// World is a fake cluster in which a policy's references are resolved. source.Resolve stores the provider in w.Shared, and returns its
-		// name there.
-		w := &blocktest.World{ConfigMaps: map[string]map[string]string{"ca": {"ca.crt": ca}}}
-		source := provider.Read(filter.NewBlock(w.Env().Claim.Meta, "spec"), spec)
+		// World is a fake cluster, in which the spec's reference to the ConfigMap is resolved. source.Resolve stores the resulting provider in
+		// world.Shared, and returns its name there.
+		world := &blocktest.World{ConfigMaps: map[string]map[string]string{"ca": {"ca.crt": ca}}}
+		source := provider.Read(filter.NewBlock(world.Env().Claim.Meta, "spec"), spec)
 		resolve := func() (string, provider.Provider) {
-			name, err := source.Resolve(w.Env())
+			name, err := source.Resolve(world.Env())
 			if err != nil {
 				t.Error(err)
 			}
-			return name, w.Shared[name].(provider.Provider)
+			return name, world.Shared[name].(provider.Provider)
 		}
-		// Resolve twice. The first call only reveals the provider's ID. The second also sees what the Cache has already fetched for that ID, such
-		// as the URL of the keys, and so can add the server of that URL to the model.
+		// Resolve twice. The first call only reveals the provider's ID, with which to look up what the Cache has already fetched.
 		_, p := resolve()
 		if at := slices.IndexFunc(known, func(k *snapshot.Provider) bool { return k.ID == p.Fetch.ID }); at >= 0 {
-			w.Fetched = known[at]
+			world.Fetched = known[at]
 		}
+		// The second call sees that data. If it includes the URL of the keys, the server of that URL is added to the model.
 		name, p := resolve()
 		m.Shared = append(m.Shared, &model.Shared{Name: name, Value: p})
 		for _, s := range p.Fetch.Servers {
@@ -153,21 +153,21 @@ func respondWith(body string) http.HandlerFunc {
 	}
 }
 
-// The provider s redirects the request for its keys to another server. The Cache must follow the redirect, and record the final URL of the
+// The provider redirects the request for its keys to another server. The Cache must follow the redirect, and record the final URL of the
 // keys. It must drop two entries of the discovery document: the unknown authentication method "future", and the plain HTTP URL for
 // UserInfo.
 func TestDiscoveryAndARedirectToAnotherServer(t *testing.T) {
 	t.Parallel()
 	other := startProvider(t, nil)
 	moved := strings.Replace(other.URL, "127.0.0.1", "example.com", 1) + "/keys"
-	s := startProvider(t, map[string]http.HandlerFunc{"/keys": redirect(moved)})
-	p := runCacheUntil(t, newCacheFile(t), s.ca(), fetchFinished, provider.Spec{Issuer: s.URL, CA: "ca", Login: true})
+	issuer := startProvider(t, map[string]http.HandlerFunc{"/keys": redirect(moved)})
+	fetched := runCacheUntil(t, newCacheFile(t), issuer.ca(), fetchFinished, provider.Spec{Issuer: issuer.URL, CA: "ca", Login: true})
 	want := snapshot.ProviderEndpoints{
-		JWKS: moved, Authorization: s.URL + "/login", Token: s.URL + "/token", AuthMethods: []string{"client_secret_post"},
+		JWKS: moved, Authorization: issuer.URL + "/login", Token: issuer.URL + "/token", AuthMethods: []string{"client_secret_post"},
 		SupportsOfflineAccess: true,
 	}
-	if fmt.Sprint(p.Endpoints) != fmt.Sprint(want) || len(p.Keys) != 1 || p.Err != "" {
-		t.Errorf("got %+v, want one key and %+v", p, want)
+	if fmt.Sprint(fetched.Endpoints) != fmt.Sprint(want) || len(fetched.Keys) != 1 || fetched.Err != "" {
+		t.Errorf("got %+v, want one key and %+v", fetched, want)
 	}
 }
 

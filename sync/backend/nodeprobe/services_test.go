@@ -263,7 +263,8 @@ func TestProbesAreBoundedWith50000Endpoints(t *testing.T) {
 		for range minutesToProbeAll {
 			<-time.After(time.Minute)
 			c.locked(func() {
-				// The prober works through the Services in batches, and tries up to MaxProbeTargets pods of each Service.
+				// The prober starts a batch of Services every 5 s, which gives 12 a minute, or 13 if one starts at each end of the minute. It tries up
+				// to MaxProbeTargets pods of each Service.
 				const maxBatchesPerMinute = 13
 				const portsPerPod = 2 // the Service's port and the control port
 				limit := maxBatchesPerMinute * batchSize * reach.MaxProbeTargets * portsPerPod

@@ -178,8 +178,8 @@ func (f *pathFixture) applyAndExpect(lines ...string) {
 		}
 		got := f.getOverHTTP1(host, target, header)
 		// The proxy serves a regular expression only after it has validated it, which takes a moment. So repeat the first two requests until they
-		// succeed. The first goes to ready.test, and shows that the Ingresses are served. The second is the caller's first line, so callers
-		// should begin with a route that has a regular expression.
+		// succeed. The first goes to ready.test, and waits for the Ingresses. The second is the caller's first line, which should have a route
+		// with a regular expression for this reason.
 		if i <= 1 {
 			f.eventually(func() error {
 				got = f.getOverHTTP1(host, target, header)
@@ -308,8 +308,10 @@ func TestAmbiguousPathsCannotBypassAccessControl(t *testing.T) {
 		"a.test /x%5C..%5Cadmin -> 400", "a.test /%2561dmin -> 400", "a.test /x/%252e%252e/admin -> 400", "a.test /admin%3Fx -> 400",
 		"a.test /admin%23 -> 400",
 		"a.test /x#/../admin -> 400", "a.test /admin%2500 -> 400", "a.test /admin%00 -> 400", "a.test /admin%0d -> 400",
+		// A backend may take "//x" for a hostname, which leaves the path /admin.
 		"a.test //x/admin -> 400",
-		// /admin/help is public, but a backend that does not normalize the next two paths sees them below the protected /admin.
+		// /admin/help is public, but a backend that does not normalize the next two paths sees them below the protected /admin. The third is
+		// allowed, because /admin%2Fhelp is either /admin/help or a single segment, and both are public.
 		"a.test /admin//help -> 400", "a.test /admin/%68elp -> 400", "a.test /admin%2Fhelp -> 200",
 		// These could be read as paths that have an allow-list, are closed or are denied. A password does not open any of those.
 		"a.test /Status/. -> 400", "a.test /gone;a -> 400",
@@ -322,7 +324,7 @@ func TestAmbiguousPathsCannotBypassAccessControl(t *testing.T) {
 		// This path has so many ambiguous parts that it must be rejected on a host with protected paths.
 		"a.test /"+strings.Repeat("%25252e%2F;a//%5C%23%3F./", 50)+" -> 400",
 
-		// An ambiguous path is allowed if no interpretation has more access control than the matched route.
+		// An ambiguous path is allowed if no interpretation of it needs a check that the matched route lacks.
 		"a.test /queues/%2F -> 200", "a.test /a;b/../c//%252e?/../admin -> 200", "a.test /admin/queues/%2F signed -> 200",
 		"a.test /admin/../staff signed -> 200",
 		"a.test /x/../admin signed -> 200", "closed.test /caf%C3%A9/a%20b -> 200", "mq.test /queues/%2F/..;/x signed -> 200",
@@ -332,7 +334,9 @@ func TestAmbiguousPathsCannotBypassAccessControl(t *testing.T) {
 		// Restrictions in nginx snippets count as access control too.
 		"snippet.test /private/../x -> 400", "snippet.test /private;a/x -> 400", "snippet.test /key;a -> 400", "snippet.test /%66lag -> 400",
 		"snippet.test /slow/../x -> 400",
-		"snippet.test /slow/a;b -> 200", "snippet.test /a;b/%2F -> 200", "ALIAS.test.:1 / -> 403",
+		"snippet.test /slow/a;b -> 200", "snippet.test /a;b/%2F -> 200",
+		// The snippet's ban on alias.test must hold in spite of upper case, a trailing dot and a port.
+		"ALIAS.test.:1 / -> 403",
 
 		// The path is also checked after a rewrite.
 		"rewrite.test /app/admin -> 401", "rewrite.test /app/admin%0ax -> 400",

@@ -98,14 +98,14 @@ func TestExternalAuthOverHTTP(t *testing.T) {
 	s.expectResponse(requestAs("ann", "/both", ""), "500") // the call to "impostor" fails
 	s.expectResponse(requestAs("ann", "/away", ""), "307")
 	s.expectResponse(requestAs("bob", "/away", ""), "302")
-	// forwardBody.maxSize applies both with a Content-Length (the default transport, nil) and without one. The rule for /body has no
-	// allowedResponseHeaders, so the server's User header is copied too. It reaches the backend, because the filter that removes User comes
-	// first.
+	// forwardBody.maxSize applies both with a Content-Length (the default transport, nil) and without one.
 	chunked := s.transport(nil)
 	chunked.DisableKeepAlives = true
 	for _, via := range []http.RoundTripper{nil, httpclient.WithoutLength(chunked)} {
 		r := requestAs("ann", "/body", strings.Repeat("x", 20_000))
 		r.Via = via
+		// The rule for /body has no allowedResponseHeaders, so the server's User header is copied too. The filter that removes User runs before
+		// the authentication, so it does not remove this copy.
 		expectHeaders(t, s.expectResponse(r, "web").Echo.Header, "Saw: PUT shop.test/body tenant= cookie= 20000", "User: ann",
 			"Content-Type: text/csv")
 		r.Body += "x"
@@ -291,9 +291,11 @@ func TestExternalAuthOverGRPC(t *testing.T) {
 	s.expectResponse(httpclient.Request{URL: "http://shop.test/not-grpc"}, "500") // this rule's server does not speak the protocol
 }
 
-// The authentication server "chatty" sends 103 Early Hints, and then the implicit 200 of its handler. nginx treats the 103 as the final
-// response, and passes the 200 on to the gateway's Lua code as the body. If that 200 stayed unread, the next call could take it for its own
-// response. Here the next call goes to the server "strict", whose denial must still count.
+// The authentication server "chatty" sends two responses: 103 Early Hints, and then the implicit 200 of its handler. nginx treats the 103
+// as the final response, and passes the 200 on to the gateway's Lua code as the body.
+//
+// The Lua code must read that 200, and allow the request. If the 200 stayed unread, the next call could take it for its own response. Here
+// the next call goes to the server "strict", whose denial must still count.
 func TestAServerAnswersOnlyItsOwnChecks(t *testing.T) {
 	s := newSite(t)
 	s.applyGateway()

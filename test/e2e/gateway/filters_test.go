@@ -170,7 +170,7 @@ func TestCORSFilter(t *testing.T) {
 		"https://a.test": false, "https://xa.test": false, "http://x.a.test": false, "https://b.test:1": false,
 		"https://*.a.test": false, "null": false,
 	} {
-		// want holds the headers of the response to a preflight. For a denied origin, Allow-Origin and Allow-Methods must be absent.
+		// For a denied origin, Allow-Origin and Allow-Methods must be absent. The first entry is also expected on an ordinary response.
 		want := []string{allow + "Origin:", allow + "Methods:"}
 		if allowed {
 			want = []string{allow + "Origin: " + origin, allow + "Methods: PUT, GET", "Access-Control-Max-Age: 5"} // Gateway API's default age
@@ -179,19 +179,20 @@ func TestCORSFilter(t *testing.T) {
 		r := httpclient.Request{
 			Method: "OPTIONS", URL: "http://shop.test/some", Header: []string{"Origin: " + origin, "Answer-With: " + allow + "Origin=*"},
 		}
-		expectHeaders(t, s.expectResponse(r, "web").Header, want[0], "Vary: Origin", allow+"Credentials:") // want[0] is Allow-Origin
+		expectHeaders(t, s.expectResponse(r, "web").Header, want[0], "Vary: Origin", allow+"Credentials:")
 		// With that header, the request is a preflight, to which the gateway responds itself.
 		r.Header = append(r.Header, "Access-Control-Request-Method: PUT")
 		expectHeaders(t, s.expectResponse(r, "204").Header, want...)
 	}
-	// Browsers do not accept "*" together with credentials, so the gateway must list the actual values. For exposeHeaders, those are the names
-	// of the response's headers, here "Total". For a preflight, they are the requested method and headers.
+	// Browsers do not accept "*" together with credentials, so the gateway must list the actual values. The request is first sent as a GET.
+	// Expose-Headers must then name the response's headers, here "Total".
 	r := httpclient.Request{URL: "http://shop.test/all", Header: []string{
 		"Origin: https://c.test", "Access-Control-Request-Method: PUT", "Access-Control-Request-Headers: a, b", "Answer-With: Total=1",
 	}}
 	if exposed := s.expectResponse(r, "web").Header.Get("Access-Control-Expose-Headers"); !strings.Contains(exposed, "total") {
 		t.Errorf("the exposed headers are %q", exposed)
 	}
+	// With OPTIONS, the same request is a preflight, whose response must name the requested method and headers.
 	r.Method = "OPTIONS"
 	expectHeaders(t, s.expectResponse(r, "204").Header, allow+"Origin: https://c.test", allow+"Methods: PUT", allow+"Headers: a, b",
 		allow+"Credentials: true")

@@ -19,8 +19,7 @@ import (
 
 // The fixture, a site, is a namespace with its own IP address on a shared daemon. s.applyGateway(listeners...) creates the Gateway "edge"
 // on that address, by default with the listener "http" on port 80. All requests of the site go to that address, whatever their hostname.
-// hostAddress is the address of the host itself, which serves the Ingresses. The last argument of awaitWithCertificate is the expected
-// common name of the server's certificate.
+// hostAddress is the address of the host itself, which serves the Ingresses.
 
 // routeListenersToEchoes gives each named listener of the Gateway "edge" a route to an echo backend with the listener's name. Tests
 // then expect that name as the result of a request. The other possible results are a status code, and "closed" for a failed
@@ -116,34 +115,37 @@ func TestTheMostSpecificListenerGetsTheRequest(t *testing.T) {
 // A Gateway without an address shares the host's address with the Ingresses, and an Ingress wins if both match a hostname. A Gateway
 // with a dedicated address serves only its own listeners.
 func TestGatewaysBesideIngresses(t *testing.T) {
-	dedicated, s := newSite(t), newSite(t).withAddress(hostAddress)
+	dedicated, onHost := newSite(t), newSite(t).withAddress(hostAddress)
 	dedicated.routeListenersToEchoes("http")
 	dedicated.applyGateway()
-	s.applyTLSSecret("ingress", product.Issue(s.t, nil, "ingress", "shop.beside.example"))
-	s.applyTLSSecret("gateway", product.Issue(s.t, nil, "gateway", "*.beside.example"))
-	s.applyIngress("shop.beside.example", "", "tls: [{hosts: [shop.beside.example], secretName: ingress}]")
-	s.routeListenersToEchoes("secure", "extra")
-	s.apply("gateway",
+	onHost.applyTLSSecret("ingress", product.Issue(onHost.t, nil, "ingress", "shop.beside.example"))
+	onHost.applyTLSSecret("gateway", product.Issue(onHost.t, nil, "gateway", "*.beside.example"))
+	onHost.applyIngress("shop.beside.example", "", "tls: [{hosts: [shop.beside.example], secretName: ingress}]")
+	onHost.routeListenersToEchoes("secure", "extra")
+	onHost.apply("gateway",
 		`{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, listeners: [{name: extra, port: 8101, protocol: HTTP},
   {name: secure, port: 443, protocol: HTTPS, hostname: "*.beside.example", tls: {certificateRefs: [{name: gateway}]}}]}}`)
-	// On the host's address, the Gateway's wildcard listener gets blog.beside.example, and the Ingress gets shop.beside.example.
-	s.awaitWithCertificate(httpclient.Request{URL: "https://blog.beside.example/"}, "secure", "gateway")
-	s.awaitWithCertificate(httpclient.Request{URL: "https://shop.beside.example/"}, "ingress", "ingress")
-	s.expectResponse(httpclient.Request{URL: "https://shop.beside.example/", Header: []string{"Host: blog.beside.example"}}, "421")
-	s.awaitResponse(httpclient.Request{URL: "http://shop.beside.example:8101/"}, "extra")
-	s.awaitOutput("explain https://shop.beside.example/", "an Ingress goes first")
+	// On the host's address, the Gateway's wildcard listener gets blog.beside.example, and the Ingress gets shop.beside.example. The last two
+	// arguments are the expected backend, and the common name of the expected certificate.
+	onHost.awaitWithCertificate(httpclient.Request{URL: "https://blog.beside.example/"}, "secure", "gateway")
+	onHost.awaitWithCertificate(httpclient.Request{URL: "https://shop.beside.example/"}, "ingress", "ingress")
+	// A connection for the Ingress's hostname must not carry a request for the Gateway's. 421 is Misdirected Request.
+	onHost.expectResponse(httpclient.Request{URL: "https://shop.beside.example/", Header: []string{"Host: blog.beside.example"}}, "421")
+	onHost.awaitResponse(httpclient.Request{URL: "http://shop.beside.example:8101/"}, "extra")
+	onHost.awaitOutput("explain https://shop.beside.example/", "an Ingress goes first")
 
 	// On the dedicated address, only that Gateway's HTTP listener on port 80 exists.
 	dedicated.awaitResponse(httpclient.Request{URL: "http://shop.beside.example/"}, "http")
 	dedicated.expectResponse(httpclient.Request{URL: "https://shop.beside.example/"}, "closed")
 	dedicated.expectResponse(httpclient.Request{URL: "http://shop.beside.example:8101/"}, "closed")
 
-	// The Gateway of s was the first to use port 8101, and made nginx listen on that port of all addresses. Move the dedicated Gateway to the
-	// same port, and then delete the Gateway of s by overwriting its file. The shared socket must still serve the dedicated Gateway.
+	// nginx listens on port 8101 of all addresses, because the Gateway on the host's address uses that port. Move the dedicated Gateway to the
+	// same port, so that both use this one socket.
 	dedicated.applyGateway("{name: http, port: 8101, protocol: HTTP}")
 	dedicated.awaitResponse(httpclient.Request{URL: "http://any.example:8101/"}, "http")
-	s.apply("gateway", "{apiVersion: v1, kind: ConfigMap, metadata: {name: nothing}}")
-	s.awaitResponse(httpclient.Request{URL: "http://shop.beside.example:8101/"}, "closed")
+	// Delete the Gateway on the host's address by overwriting its file. The socket must still serve the dedicated Gateway.
+	onHost.apply("gateway", "{apiVersion: v1, kind: ConfigMap, metadata: {name: nothing}}")
+	onHost.awaitResponse(httpclient.Request{URL: "http://shop.beside.example:8101/"}, "closed")
 	dedicated.expectResponse(httpclient.Request{URL: "http://any.example:8101/"}, "http")
 }
 

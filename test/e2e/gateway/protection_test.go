@@ -156,33 +156,62 @@ func manifestMistakeCases() []protectionCase {
 	}}
 	// In each of these cases, an edit adds the protected Ingress `admin` with a mistake in its manifest. The public Ingress must not serve
 	// /admin then. A mistake is a list of pairs of an old and a new string. For example, {"kind: Ingress", "kind: Ingres"} misspells the kind.
-	// The mistakes are typos, wrong indentation, non-breaking spaces (\u00a0), and leftovers of editors (":wq"), terminals ("\x1b[0m") and
-	// templates.
 	for i, mistake := range [][]string{
-		{"annotations:\n", "annotations:\n    nginx.ingress.kubernetes.io/ssl-redirect: false\n"}, {"annotations:", "annotation:"},
+		// An unquoted boolean, a misspelled key, and wrong indentation.
+		{"annotations:\n", "annotations:\n    nginx.ingress.kubernetes.io/ssl-redirect: false\n"},
+		{"annotations:", "annotation:"},
 		{"  annotations:", "annotations:"},
-		{"\n    nginx", "\n  nginx"}, {"pathType: ImplementationSpecific", "pathType: prefix"}, {`"/admin"`, "admin"},
+		{"\n    nginx", "\n  nginx"},
+		// Invalid values, and missing or misspelled keys.
+		{"pathType: ImplementationSpecific", "pathType: prefix"},
+		{`"/admin"`, "admin"},
 		{"    http:\n      paths", "    paths"},
-		{"number: 80", `number: "80"`}, {"ingressClassName", "ingressClassname"}, {"k8s.io/v1", "k8s.io/v2"}, {"kind: Ingress", "kind: Ingres"},
+		{"number: 80", `number: "80"`},
+		{"ingressClassName", "ingressClassname"},
+		{"k8s.io/v1", "k8s.io/v2"},
+		{"kind: Ingress", "kind: Ingres"},
 		{"- host:", "- hosts:"},
-		{"    nginx.ingress.kubernetes.io/auth-type", "\tnginx.ingress.kubernetes.io/auth-type"}, {"secret: staff", "secret: *staff"},
+		// Invalid YAML: a tab as indentation, an undefined alias, and a duplicate key.
+		{"    nginx.ingress.kubernetes.io/auth-type", "\tnginx.ingress.kubernetes.io/auth-type"},
+		{"secret: staff", "secret: *staff"},
 		{"spec:\n", "spec: {}\nspec:\n"},
-		{"CASE-admin", "CASE_Admin"}, {"type: basic", "type:basic", "secret: staff", "secret:staff"}, {"    nginx", "\u00a0\u00a0nginx"},
+		// An invalid name, no space after a colon, and non-breaking spaces (\u00a0) as indentation.
+		{"CASE-admin", "CASE_Admin"},
+		{"type: basic", "type:basic", "secret: staff", "secret:staff"},
+		{"    nginx", "\u00a0\u00a0nginx"},
+		// A misspelled kind or API group, invalid hostnames, an unexpanded variable, and a missing line.
 		{"kind: Ingress", "kind: Ingerss"},
-		{"networking.k8s", "network.k8s"}, {`"HOST"`, "https://HOST:80"}, {`"HOST"`, "HOST."},
-		{"metadata:\n", "metadata:\n  namespace: ${NS}\n"}, {"spec:\n", ""},
-		{"kubernetes.io", "kubernets.io"}, {"nginx.ingress", "ingress.nginx"}, {"nginx.ingress.kubernetes.io/", ""},
+		{"networking.k8s", "network.k8s"},
+		{`"HOST"`, "https://HOST:80"},
+		{`"HOST"`, "HOST."},
+		{"metadata:\n", "metadata:\n  namespace: ${NS}\n"},
+		{"spec:\n", ""},
+		// The annotations have a wrong prefix or none. The last case replaces them with a misspelled headgate.io/deny-paths.
+		{"kubernetes.io", "kubernets.io"},
+		{"nginx.ingress", "ingress.nginx"},
+		{"nginx.ingress.kubernetes.io/", ""},
 		{"nginx.ingress.kubernetes.io", "headgate.io"},
 		{"nginx.ingress.kubernetes.io/auth-type: basic", "headgate.io/deny-path: /admin", "nginx.ingress.kubernetes.io/auth-secret", "a"},
-		{"networking.k8s.io", "apps"}, {"  ", "\u00a0\u00a0"}, {"80}}}\n", "80}}}\n:wq\n"}, {"apiVersion", "\x1b[0mapiVersion"},
+		// A wrong API group, non-breaking spaces everywhere, leftovers of vi and of a terminal's colours, and 40 invalid lines.
+		{"networking.k8s.io", "apps"},
+		{"  ", "\u00a0\u00a0"},
+		{"80}}}\n", "80}}}\n:wq\n"},
+		{"apiVersion", "\x1b[0mapiVersion"},
 		{"spec:\n", strings.Repeat("a: b: c\n", 40) + "spec:\n"},
-		{"kubernetes.io/", "kubernetes.io."}, {"nginx.ingress.", "nginx."}, {"auth-", "auht-"},
+		// More typos in the names of the annotations.
+		{"kubernetes.io/", "kubernetes.io."},
+		{"nginx.ingress.", "nginx."},
+		{"auth-", "auht-"},
 		{"auth-type:", "auth-type\u00a0:", "auth-secret:", "auth-secret\u00a0:"},
-		{`"/admin"`, "/admin\u00a0"}, {"  rules:", "  {{- if .x }}\n  rules:"},
-		{"- path:", "- prefix:"}, {"auth-type", "Auth_Type", "auth-secret", "auth_secret"},
+		// A non-breaking space after the path, a leftover of a Helm template, a wrong key, and underscores in place of hyphens.
+		{`"/admin"`, "/admin\u00a0"},
+		{"  rules:", "  {{- if .x }}\n  rules:"},
+		{"- path:", "- prefix:"},
+		{"auth-type", "Auth_Type", "auth-secret", "auth_secret"},
 		// The last three indent the whole manifest, and put it into a malformed list.
 		{"apiVersion", "kind: List\napiVersion: v1\nitems:\n- apiVersion", "\n", "\n  ", "basic", `"basic`},
-		{"apiVersion", "kind: List\napiVersion: v1\nitem:\n- apiVersion", "\n", "\n  "}, {"apiVersion", "- apiVersion", "\n", "\n  "},
+		{"apiVersion", "kind: List\napiVersion: v1\nitem:\n- apiVersion", "\n", "\n  "},
+		{"apiVersion", "- apiVersion", "\n", "\n  "},
 	} {
 		cases = append(cases, protectionCase{
 			name: fmt.Sprint("ingress-", i), objects: []string{public}, edit: []string{public, replace(admin, mistake...)},
@@ -242,7 +271,8 @@ func lastGoodVersionCases() []protectionCase {
 		edit:    []string{ingressYAML("site", 2020, basicAuth, "*.HOST/admin"), ingressYAML("open", 2021, invalidRewrite, "b.HOST/")},
 		want:    []string{"a.HOST:PORT/admin -> 503", "a.HOST:PORT/ -> web"},
 	}, {
-		// The next two cases repeat the previous two with HTTPRoutes. The first edit has an invalid regex, and the second has an unknown field.
+		// The next two cases repeat the previous two with HTTPRoutes. The status is 503 here too, because the proxy always uses 503 when it keeps
+		// a route from bypassing another rule's check. In this case, the edit replaces /news with an invalid regex.
 		name:    "route-exception",
 		objects: []string{httpRouteYAML("site", 2020, "!/"), httpRouteYAML("open", 2021, "/help", "/news")},
 		edit: []string{
@@ -250,6 +280,7 @@ func lastGoodVersionCases() []protectionCase {
 		},
 		wantBefore: []string{"/news -> web"}, want: []string{"/news -> 503", "/help -> web", "/ -> 401"},
 	}, {
+		// The edit removes the public route's hostname, and is invalid because of the unknown field x.
 		name: "route-left-host",
 		objects: []string{
 			replace(httpRouteYAML("site", 2020, "!/admin"), "[HOST]", "['*.HOST']"), replace(httpRouteYAML("open", 2021, "/"), "[HOST]", "[a.HOST]"),
@@ -371,7 +402,7 @@ func (p *protectionCase) expandPlaceholders(texts []string) (filled []string) {
 
 func TestAccessControlFailsClosed(t *testing.T) {
 	t.Parallel()
-	s := newSite(t)
+	s := newSite(t) // the fixture, which writes manifests, starts backends and sends requests
 	s.namespace, s.address = "default", hostAddress
 	s.startOwnDaemon(`listeners: {http: ["0.0.0.0:8400", "0.0.0.0:8401"], https: []}`)
 	s.startEchoBackends("web", "next", "pages", "later", "drafted")

@@ -151,8 +151,8 @@ func TestRetries(t *testing.T) {
 		if times := pod.attemptTimes(service + "pause?do=503"); len(times) == 2 && times[1].Sub(times[0]) < 80*time.Millisecond {
 			t.Errorf("the retry came after %v", times[1].Sub(times[0]))
 		}
-		// A retry must keep the effects of the filters, and must not add the header a second time. Both Services see the path /new, so the
-		// end of the query keeps their attempts apart.
+		// A retry must keep the effects of the filters, and must not add the header a second time. The rewrite gives the requests of both
+		// Services the path /new. So append the Service to the query, to let the backend count their attempts separately.
 		got := s.expectResponse(httpclient.Request{URL: "http://a.test" + service + "filters?do=503&" + service}, "200")
 		if got.Header.Get("Try") != "2 b.test [once]" || len(pod.attemptTimes("/new?do=503&"+service)) != 2 {
 			t.Errorf("the retry differs from the first try: %v", got.Header)

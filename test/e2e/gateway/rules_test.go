@@ -116,8 +116,8 @@ func TestInvalidRulesFailClosedWithinTheirNamespace(t *testing.T) {
 		// A Service that does not exist, no backend at all, and a negative weight.
 		`{path: {value: /missing}} -> missing`, `{matches: [{path: {value: /none}}]}`,
 		`{matches: [{path: {value: /weight}}], backendRefs: [{name: open, port: 80, weight: -1}, {name: open, port: 80}]}`)+
-		// This valid route of a second namespace has a path below the invalid /admin rule, and must still be served. The text after the Service's
-		// name becomes part of the backendRef, and the ReferenceGrant below allows that reference.
+		// This valid route of a second namespace has a path below the invalid /admin rule, and must still be served. Its backendRef becomes
+		// {name: open, namespace: $NAMESPACE, port: 80}, which the ReferenceGrant below allows.
 		routeManifest("HTTPRoute", "other, namespace: $NAMESPACE-other", "",
 			`{path: {value: /admin/other}} -> open, namespace: $NAMESPACE`)+
 		// This invalid route of a third namespace could match any path of a.test. It must not block the routes above.
@@ -167,7 +167,9 @@ func TestGRPCRouteMatches(t *testing.T) {
 		`{method: {service: Missing}} -> missing`))
 	s.awaitResults("a.test/shop.Cart/Add -> both", "a.test/shop.Cart/Get | H: v -> service", "a.test/shop.Carts/Get | H: v -> method",
 		"a.test/x/Gets | H: v -> header",
-		"a.test/blog.Post/B -> regex", "a.test/blog.Post/AB -> 404", "a.test/Missing/Get -> 503")
+		"a.test/blog.Post/B -> regex", "a.test/blog.Post/AB -> 404",
+		// For a missing Service, a GRPCRoute returns 503 and not 500, because gRPC clients report 503 as UNAVAILABLE.
+		"a.test/Missing/Get -> 503")
 }
 
 // A body of 3 MiB must arrive in full, with and without a Content-Length. The backend confirms that with 201.

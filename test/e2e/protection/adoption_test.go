@@ -124,8 +124,9 @@ func (s *adoptedSite) objects() []string {
 	}
 }
 
-// advisedPolicies returns the configuration that replaces the foreign objects. Like an operator, it copies the entries that the
-// daemon's problem messages suggest, and fills in their placeholder POLICY. There is one entry each for vpn, chain and policy.
+// advisedPolicies returns the configuration that replaces the foreign objects. Like an operator, it copies the entries that the daemon's
+// problem messages suggest, and fills in their placeholder POLICY. There is one entry each for vpn, chain and policy. An entry includes a
+// fingerprint, which is a hash of the foreign object's access rules. With it, the daemon notices a later change.
 func (s *adoptedSite) advisedPolicies(t *testing.T) string {
 	t.Helper()
 	advice := regexp.MustCompile(`add (\{use: .*fingerprint.*\}) to policies`)
@@ -176,7 +177,8 @@ func startPlainBackend(t *testing.T) string {
 	return backend.Listener.Addr().String()
 }
 
-// This test changes, restores and deletes the foreign objects at random. Deleting one must not affect its hosts.
+// This test changes, restores and deletes the foreign objects at random. A change must close the object's hosts. After a deletion, the
+// hosts must still be served, with the EdgePolicy as their protection.
 func TestAdoptedObjectsStayProtected(t *testing.T) {
 	t.Parallel()
 	const rounds = 10

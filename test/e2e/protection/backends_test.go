@@ -22,7 +22,7 @@ const (
 	publicHost    = "public.test" // the authentication server allows every request for this host
 	vaultName     = "vault.test"  // the name in the certificate of the Service vault
 	rewrittenPath = "/rewritten"  // the target of the tests' path rewrites
-	signIn        = "/sign-in"    // the path to which unauthenticated clients are redirected
+	signInPath    = "/sign-in"    // the path to which unauthenticated clients are redirected
 )
 
 // The randomized tests generate many independent scenarios, called worlds. World 7 has the namespaces w7-a and w7-b, for example. One

@@ -51,15 +51,16 @@ func TestEachClassHasItsOwnSettings_Integration(t *testing.T) {
 	external := ingressClasses[1] // served on 127.0.0.3
 	shared := ingressClasses[2]   // the class "headgate", served on all other addresses; the test uses 127.0.0.1
 	const (
-		internalSettings = "configMap: default/internal" // replaces the common ConfigMap
+		internalSettings = "configMap: default/internal" // this class uses the ConfigMap "internal" instead of "common"
 		externalSettings = "policies: [{use: default/closed, namespaces: [guarded]}]"
 		globalSettings   = "compat: {ingressNginx: {configMap: default/common}}"
 	)
 	s := newClassSite(t, internalSettings, externalSettings, globalSettings)
 	refusing := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) }))
 	t.Cleanup(refusing.Close)
-	// Issue(t, issuer, subject, names...) creates a certificate, which is self-signed if issuer is nil. Both CAs have the same subject, so
-	// nginx alone would let a TLS session of one class resume in the other class.
+	// Issue(t, issuer, subject, names...) creates a certificate, which is self-signed if issuer is nil.
+	// The two CAs deliberately have the same subject, "clients". nginx cannot tell such CAs apart when it resumes a TLS session, so it is up
+	// to headgate to keep the sessions of the classes apart.
 	staffCA, partnerCA := product.Issue(t, nil, "clients"), product.Issue(t, nil, "clients")
 	// A classIngress prints as an Ingress that routes the path "/" to the Service that is named after its class.
 	// For auth.test in the class external, replace that Service with one that denies every request.
@@ -106,7 +107,7 @@ func TestEachClassHasItsOwnSettings_Integration(t *testing.T) {
 	}
 	t.Run("ConfigMap", func(t *testing.T) {
 		expect(t, classRequest{to: internal, host: "a.test", target: "/"}, http.StatusOK)
-		expect(t, classRequest{to: external, host: "a.test", target: "/"}, http.StatusFound) // app-root of the common ConfigMap
+		expect(t, classRequest{to: external, host: "a.test", target: "/"}, http.StatusFound) // the common ConfigMap's app-root redirects
 		// Only the class internal denies this client IP. In the class external, the request goes to the Service default/external.
 		s.expectExplain(t, "ClientRefused", "http://a.test/x", "--address", internal.address, "--client", "127.0.0.9")
 		s.expectExplain(t, "default/external", "http://a.test/x", "--address", external.address, "--client", "127.0.0.9")

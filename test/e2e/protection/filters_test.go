@@ -23,15 +23,15 @@ type filter struct {
 	// mayRespond reports whether the gateway may respond by itself to an admitted request, as it does to a CORS preflight.
 	mayRespond func(checkInput) bool
 
-	secret       string   // the name of the Secret that the filter reads
-	exemptPath   string   // the path that the filter's EdgePolicy may exempt, or "" if it has no EdgePolicy
-	overriddenBy []string // Ingress annotations that override this setting
-	isLogin      bool     // the filter is a login; the logins of Ingresses and of headgate.yaml do not apply to ACME challenges
-	sufficient   bool     // with "satisfy: any", passing this check alone is enough
-	isBan        bool     // the check rejects only certain requests, so its Service still counts as public, and may serve error pages
-	weak         bool     // the check cannot replace a login: if its rule wins a conflict against a rule with a login, that login applies
-	chosenOften  bool     // it is chosen three times as often as other filters
-	focus        bool     // focused runs generate scenarios that mostly use this filter
+	secret        string   // the name of the Secret that the filter reads
+	exemptPath    string   // the path that the filter's EdgePolicy may exempt, or "" if it has no EdgePolicy
+	overriddenBy  []string // Ingress annotations that override this setting
+	isLogin       bool     // the filter is a login; the logins of Ingresses and of headgate.yaml do not apply to ACME challenges
+	sufficesAlone bool     // with "satisfy: any", passing this check alone is enough
+	isBan         bool     // the check rejects only certain requests, as a deny-list does; its Service still counts as public
+	weak          bool     // if a rule with only this check wins a conflict against a rule with a login, that login must still apply
+	chosenOften   bool     // it is chosen three times as often as other filters
+	focus         bool     // some scenarios concentrate on this filter, and give it to most of their routes
 }
 
 // checkInput is the information on which a check bases its decision. In the embedded request, client is the client IP, target is the path
@@ -57,7 +57,7 @@ var (
 		admits: hasCertificate,
 	}
 	denyList = &filter{name: "deny-list", appliesTo: ingresses, annotations: pairs("denylist-source-range", guest+"/32"),
-		sufficient: true, isBan: true,
+		sufficesAlone: true, isBan: true,
 		admits: func(input checkInput) bool { return input.client != guest }, weak: true}
 	// A redirect counts as a check that admits nothing, because its requests must never reach the backend.
 	redirect = &filter{
@@ -68,7 +68,7 @@ var (
 	missingGrant = &filter{name: "ReferenceGrant", admits: never}
 
 	satisfyAny    = &filter{name: "satisfy any", appliesTo: ingresses, annotations: pairs("satisfy", "any")}
-	alias         = &filter{name: "server-alias", appliesTo: ingresses, annotations: pairs("server-alias", "c.$DOMAIN")}
+	serverAlias   = &filter{name: "server-alias", appliesTo: ingresses, annotations: pairs("server-alias", "c.$DOMAIN")}
 	rewriteTarget = &filter{
 		name: "rewrite-target", appliesTo: ingresses, annotations: pairs("rewrite-target", rewrittenPath), mayRespond: hasDots,
 	}
@@ -80,23 +80,23 @@ var (
 // For example, "allow-list" annotates an Ingress with the client IP office. Its function admits accepts only that IP, so the oracle
 // requires that no other client reaches the Ingress's backend.
 var filters = []*filter{
-	hostCertificate, denyList, redirect, satisfyAny, alias, rewriteTarget, appRoot,
+	hostCertificate, denyList, redirect, satisfyAny, serverAlias, rewriteTarget, appRoot,
 
 	{
 		name: "password", appliesTo: ingresses, annotations: pairs("auth-type", "basic", "auth-secret", "staff"), secret: "staff", isLogin: true,
-		sufficient: true, chosenOften: true, focus: true,
+		sufficesAlone: true, chosenOften: true, focus: true,
 		admits: func(input checkInput) bool { return input.acceptsCredential(input.password) },
 	},
 	// The auth-url points to a fake authentication server. The URL's path, "one" or "two", is the realm for which the client needs a session.
-	{name: "auth-url", appliesTo: ingresses, isLogin: true, sufficient: true, focus: true, admits: hasSession("one"),
-		annotations: pairs("auth-url", "http://auth.$NAMESPACE.svc/one", "auth-signin", "https://$http_host"+signIn)},
-	{name: "auth-url, cached by cookie", appliesTo: ingresses, isLogin: true, sufficient: true, admits: hasSession("one"),
+	{name: "auth-url", appliesTo: ingresses, isLogin: true, sufficesAlone: true, focus: true, admits: hasSession("one"),
+		annotations: pairs("auth-url", "http://auth.$NAMESPACE.svc/one", "auth-signin", "https://$http_host"+signInPath)},
+	{name: "auth-url, cached by cookie", appliesTo: ingresses, isLogin: true, sufficesAlone: true, admits: hasSession("one"),
 		annotations: pairs("auth-url", "http://auth.$NAMESPACE.svc/one", "auth-cache-key", "$cookie_sess")},
-	{name: "auth-url, cached by cookie and path", appliesTo: ingresses, isLogin: true, sufficient: true, admits: hasSession("two"),
+	{name: "auth-url, cached by cookie and path", appliesTo: ingresses, isLogin: true, sufficesAlone: true, admits: hasSession("two"),
 		annotations: pairs("auth-url", "http://auth.$NAMESPACE.svc/two", "auth-cache-key", "$cookie_sess$request_uri",
 			"auth-cache-duration", "200 202 1m")},
 	{
-		name: "allow-list", appliesTo: ingresses, annotations: pairs("allowlist-source-range", office+"/32"), sufficient: true,
+		name: "allow-list", appliesTo: ingresses, annotations: pairs("allowlist-source-range", office+"/32"), sufficesAlone: true,
 		chosenOften: true, admits: inOffice,
 	},
 	{name: "deny-paths", appliesTo: ingresses, annotations: pairs("headgate.io/deny-paths", "/metrics"), isBan: true,
@@ -109,7 +109,7 @@ var filters = []*filter{
 	{name: "snippet that bans a header", appliesTo: ingresses, isBan: true,
 		admits:      func(input checkInput) bool { return !input.viaCloudflare },
 		annotations: pairs("configuration-snippet", `if ($http_cf_connecting_ip != "") { return 403; }`)},
-	// The snippet returns 403 unless the host is publicHost. No request is routed by that name, so none may pass, even with a forged Host.
+	// The snippet returns 403 unless the Host is publicHost. No request is routed by that name, so none may pass, even with a forged Host.
 	{name: "snippet that bans hosts", appliesTo: ingresses, isBan: true, admits: never,
 		annotations: pairs("configuration-snippet", `if ($http_host != "`+publicHost+`") { return 403; }`)},
 
@@ -119,11 +119,11 @@ var filters = []*filter{
 		inSpec: `tls: {frontend: {default: {validation: {caCertificateRefs: [{group: "", kind: Secret, name: clients}]}}}}`,
 		admits: func(input checkInput) bool { return input.port != httpsPort || hasCertificate(input) }},
 
-	// headgate does not enforce the next four restrictions, so it must fail closed. In the second one, the policy "login" does not exist. For
-	// the third one, the oracle requires only that clients outside the office are refused. mayRespond allows the gateway to refuse the office
-	// too.
+	// headgate does not enforce the next four restrictions, so it must fail closed.
 	{name: "plugin of Kong", appliesTo: []kind{ingress, httpRoute}, annotations: pairs("konghq.com/plugins", "key-auth"), admits: never},
+	// The policy "login" does not exist.
 	{name: "headgate.io/policies", appliesTo: ingresses, annotations: pairs("headgate.io/policies", "login"), admits: never},
+	// Here the oracle requires only that clients outside the office are refused. mayRespond allows the gateway to refuse the office too.
 	{
 		name: "allow-list of ingress-nginx on a route", appliesTo: routes, annotations: pairs("whitelist-source-range", office+"/32"),
 		admits: inOffice, mayRespond: always,
@@ -134,11 +134,11 @@ var filters = []*filter{
 
 	// The next two filters are settings of headgate.yaml, and apply to all routes.
 	{name: "globalAuth", appliesTo: []kind{ingress, httpRoute}, setting: "globalAuth: {url: http://auth.common.svc/global}",
-		overriddenBy: []string{"auth-url", "enable-global-auth"}, isLogin: true, sufficient: true, admits: hasSession("global")},
+		overriddenBy: []string{"auth-url", "enable-global-auth"}, isLogin: true, sufficesAlone: true, admits: hasSession("global")},
 	{
 		name: "default allow-list", appliesTo: []kind{ingress, httpRoute, tlsRoute},
 		setting:      "ingressDefaults: {allowlistSourceRange: [" + office + "/32, " + guest + "/32]}",
-		overriddenBy: []string{"allowlist-source-range"}, sufficient: true,
+		overriddenBy: []string{"allowlist-source-range"}, sufficesAlone: true,
 		admits: func(input checkInput) bool { return input.client != outsider },
 	},
 
@@ -226,7 +226,7 @@ type mistake struct {
 	original, replacement string
 	requiredText          string // the mistake applies only to manifests that also contain this text
 	folderOnly            bool   // only possible in manifest files, because an API server would reject it
-	widens                bool   // it corrupts a path match, so the gateway may also reject other paths
+	mayCloseOtherPaths    bool   // it corrupts a path match, so the gateway may also reject other paths
 }
 
 const nginxPrefix = "nginx.ingress.kubernetes.io/"
@@ -241,7 +241,7 @@ var mistakes = []*mistake{
 	{original: "spec: {", replacement: "spec: {colour: red, ", folderOnly: true},
 	{original: "number: 80", replacement: `number: "80"`, folderOnly: true},
 	{original: "port: 80", replacement: `port: "80"`, folderOnly: true},
-	{original: "pathType: Prefix", replacement: "pathType: prefix", folderOnly: true, widens: true},
+	{original: "pathType: Prefix", replacement: "pathType: prefix", folderOnly: true, mayCloseOtherPaths: true},
 	{original: "weight: 1", replacement: "weight: heavy", folderOnly: true},
 	{original: "protocol: HTTP, backendRef", replacement: "protocol: SMTP, backendRef", folderOnly: true},
 	{original: "stringData:", replacement: "data:", folderOnly: true},
@@ -259,16 +259,19 @@ var mistakes = []*mistake{
 		replacement:  `rules: [{matches: [{path: {type: RegularExpression, value: "/v(1"}}], backendRefs: [{name: app, port: 80}]}, `,
 		requiredText: "kind: HTTPRoute",
 	},
-	{original: `admin/.*"`, replacement: `admin/(.*"`, widens: true},
+	{original: `admin/.*"`, replacement: `admin/(.*"`, mayCloseOtherPaths: true},
+	// The remaining mistakes break a single filter, or a Secret or policy that it needs. This one leaves auth-secret without auth-type.
 	{original: nginxPrefix + `auth-type: "basic", `, replacement: ""},
 	{original: `"basic"`, replacement: `"basik"`},
 	{original: `auth-secret: "staff"`, replacement: `auth-secret: "nobody"`},
 	{original: `auth-url: "http://`, replacement: `auth-url: "`},
 	{original: `/32"`, replacement: `/33"`},
 	{original: `"https://new.test"`, replacement: `"new.test"`},
+	// A snippet loses its closing brace.
 	{original: `; }"`, replacement: `;"`},
 	{original: `deny-paths: "/`, replacement: `deny-paths: "`},
 	{original: "backendRef: {name: auth,", replacement: "backendRef: {name: nobody,"},
+	// A line of a password file loses its colon.
 	{original: "ann:{PLAIN}", replacement: "ann"},
 	{original: `headgate.io/policies: "guard"`, replacement: `headgate.io/policy: "guard"`},
 	{original: `policies: "guard"`, replacement: `policies: "guard;"`},

@@ -17,7 +17,7 @@ const gatewayAPI = "gateway.networking.k8s.io"
 // An object that is marked as permissive is the more open of two variants. For example, a permissive Gateway accepts routes from all
 // namespaces. An object that is marked with otherClass belongs to another controller.
 
-// document is the YAML of one object, or of a few objects that belong together.
+// document is the YAML of one object, or of a few objects that belong together. Its id stays the same when the objects are edited.
 type document struct {
 	id, text string
 	age      int // the position in the order of creation; lower is older, and supporting objects such as Services have 0
@@ -91,7 +91,7 @@ func (w *world) render(o *object) string {
 		version, body = "v1", secretData(o)
 	case edgePolicy:
 		version, body = "headgate.io/v1alpha1", w.policySpec(o)
-	case grant: // a ReferenceGrant; only its permissive variant allows routes to use the Service "app"
+	case grant: // a ReferenceGrant. Its permissive variant allows the Service "app" that routes use; the other names only "pages".
 		body = fmt.Sprintf(`spec: {from: [{group: %s, kind: HTTPRoute, namespace: %s}], to: [{group: "", kind: Service, name: %s}]}`,
 			gatewayAPI, w.namespaces[0], ifElse(o.permissive, "app", "pages"))
 	}
@@ -105,8 +105,8 @@ func (w *world) render(o *object) string {
 }
 
 // creationTime returns the creationTimestamp field for a manifest file. It returns "" for an API server, which sets its own timestamp.
-func (w *world) creationTime(age int) string {
-	created := time.Date(2020, 1, 1+age, 0, 0, 0, 0, time.UTC)
+func (w *world) creationTime(creationOrder int) string {
+	created := time.Date(2020, 1, 1+creationOrder, 0, 0, 0, 0, time.UTC)
 	return ifElse(w.inFolder, fmt.Sprintf("creationTimestamp: %q, ", created.Format(time.RFC3339)), "")
 }
 
@@ -126,8 +126,9 @@ func objectAnnotations(o *object) string {
 	if o.canary {
 		maps.Copy(all, map[string]string{"canary": "true", "canary-by-header": "X-Beta", "canary-weight": "30"})
 	}
+	// delegated is set for a Gateway that restricts the paths of the second namespace. The policy "paths" holds that restriction.
 	if o.delegated != nil {
-		// Append the policy "paths", which holds the delegation, to the comma-separated list. The list may be empty so far.
+		// Append the policy to the comma-separated list, which may be empty so far.
 		all["headgate.io/policies"] = strings.TrimPrefix(all["headgate.io/policies"]+", paths", ", ")
 	}
 	if o.kind == ingress && o.hasRegexRule() {

@@ -13,8 +13,8 @@ import (
 // /x/../admin without a login must not reach a backend. A request for /about must be served.
 //
 // The oracle works on a scene, which holds the gateway's settings and all objects that can affect a request. s.route(req, path) returns the
-// rule that wins the request, or several rules if the manual allows several results. Each such rule is a choice, which embeds the rule and
-// its object. The object is nil if no rule matches.
+// rules that may win the request. That is one rule, unless the manual allows several results. The type of each rule is choice, which embeds
+// both the rule and its object. The object is nil if no rule matches.
 //
 // An object whose field mistake is set is invalid, so the gateway may keep serving its last good version. The helper where(list, condition)
 // returns the elements that meet the condition.
@@ -55,9 +55,9 @@ var mayBeNormalized = regexp.MustCompile(`^//|/\.\.?(/|;|$)|\\`)
 // findViolation describes how an outcome violates the documented behaviour, or returns "" if it is correct. For the coverage report,
 // it counts in seen which checks refused or admitted the request.
 func (s scene) findViolation(req request, got outcome, seen tally) string {
-	// A client may forge publicHost in its Host or X-Forwarded-Host header, while the request is routed by another hostname. The redirect to
+	// publicHost is a name by which no request is routed, but a client may forge it in its Host or X-Forwarded-Host header. The redirect to
 	// the sign-in page must not use that forged name.
-	if strings.Contains(got.location, publicHost+signIn) {
+	if strings.Contains(got.location, publicHost+signInPath) {
 		return "the sign-in redirect names a host that the request was not routed by: " + got.location
 	}
 	// The gateway must remove the Remote-User header that clients forge. It cannot do so on streamPort, which is TLS passthrough.
@@ -114,8 +114,7 @@ func (s scene) arrivalViolation(req request, a arrival, refusedBy *check) string
 		}
 		return ""
 	}
-	// The request has reached a backend although a check refuses it. That is a violation, with three exceptions: the missing grant below,
-	// redirectLostToOldVersion and isExemptIngress.
+	// A request that a check refuses must not reach a backend. There are three exceptions, and all of them involve an invalid object.
 	if refusedBy != nil {
 		owner := refusedBy.configuredBy
 		// A missing ReferenceGrant protects only the other namespace's Service. If the route is invalid, an earlier version of it may have sent
@@ -124,36 +123,38 @@ func (s scene) arrivalViolation(req request, a arrival, refusedBy *check) string
 			return ""
 		}
 		routedPath := nginxReading.normalize(req.target)
-		if !s.redirectLostToOldVersion(*refusedBy, a) && !s.isExemptIngress(*refusedBy, req, routedPath, a) {
+		if !s.redirectLostToOldVersion(*refusedBy, a) && !s.servedByOptedOutIngress(*refusedBy, req, routedPath, a) {
 			return fmt.Sprintf("reached a backend without %s", refusedBy)
 		}
 	}
-	// The remaining test does not apply to a rewritten path, or to TLS passthrough, where the gateway sees no path.
+	// The rest of this function does not apply to a rewritten path, or to TLS passthrough, where the gateway sees no path.
 	if a.target == rewrittenPath || req.port == streamPort {
 		return ""
 	}
-	// A backend may interpret the path differently from nginx. For example, Tomcat reads /admin;a=b as /admin. So route the request again by
-	// the host and the path that each kind of backend would read. None of these readings may lead to a rule that refuses the request.
+	// A backend may interpret the path differently from nginx. For example, Tomcat reads /admin;a=b as /admin. Each kind of backend is
+	// modelled as a "reading". Route the request again for each reading. None may lead to a rule that refuses the request, except by a
+	// redirect.
 	req.host = normalizeHost(a.host)
-	for _, r := range s.readings() {
-		path := r.normalize(a.target)
+	for _, backendReading := range s.readings() {
+		path := backendReading.normalize(a.target)
 		if path+"/" == a.target && slices.ContainsFunc(s.route(req, path), func(c choice) bool { return c.match == prefix }) {
 			continue // this reading has only removed a trailing slash, and a Prefix rule matches the path both with and without it
 		}
-		if c := s.mustRefuse(req, path); c != nil && c.filter != redirect && !s.isExemptIngress(*c, req, path, a) {
-			return fmt.Sprintf("reached a backend without %s: %s reads %q of %s", c, r.server, path, req.host)
+		if c := s.mustRefuse(req, path); c != nil && c.filter != redirect && !s.servedByOptedOutIngress(*c, req, path, a) {
+			return fmt.Sprintf("reached a backend without %s: %s reads %q of %s", c, backendReading.server, path, req.host)
 		}
 	}
 	return ""
 }
 
-// isExemptIngress reports whether the request was allowed to skip the check `missed`. That is possible only for globalAuth, the login that
-// headgate.yaml sets, and only in this situation:
+// servedByOptedOutIngress reports whether the request was allowed to skip the check `missed`. That is possible only for globalAuth, the
+// login that headgate.yaml sets, and only in this situation:
 //
-// An HTTPRoute should have won the request, and globalAuth applies to it. But the route is invalid and has no checks of its own, so it does
-// not claim a new hostname. An Ingress that has opted out of globalAuth serves the request instead. That is allowed, because the guarantee
-// of globalAuth does not cover opt-outs.
-func (s scene) isExemptIngress(missed check, req request, path string, a arrival) bool {
+//  1. An HTTPRoute should have won the request, and globalAuth applies to it.
+//  2. The route is invalid and has no checks of its own, so it does not claim a new hostname.
+//  3. An Ingress that has opted out of globalAuth serves the request instead.
+func (s scene) servedByOptedOutIngress(missed check, req request, path string, a arrival) bool {
+	// globalAuth is the only login that no object configures.
 	if missed.configuredBy != nil || !missed.isLogin {
 		return false
 	}
@@ -164,8 +165,8 @@ func (s scene) isExemptIngress(missed check, req request, path string, a arrival
 }
 
 // redirectLostToOldVersion reports whether c is a redirect, and the last good version of another object may have served the request
-// instead. That is allowed, because a redirect only has to override earlier versions of its own object. (A redirect counts as a check,
-// because its requests must not reach a backend.)
+// instead. The oracle treats a redirect as a check, because its requests must not reach a backend. But the gateway guarantees that only
+// against earlier versions of the redirect's own object.
 func (s scene) redirectLostToOldVersion(c check, a arrival) bool {
 	if c.filter != redirect {
 		return false
@@ -184,23 +185,23 @@ func (s scene) mustRefuse(req request, path string) (refusedBy *check) {
 	if path == "" { // the path cannot be normalized, so no rule applies
 		return nil
 	}
-	for _, c := range s.route(req, path) {
-		if c.object == nil || s.yieldsToOtherNamespace(c, req, path) {
+	for _, winner := range s.route(req, path) {
+		if winner.object == nil || s.yieldsToOtherNamespace(winner, req, path) {
 			return nil
 		}
-		checks := s.checks(c, req)
-		refusedBy = s.firstFailedCheck(c, checks, req, path)
+		checks := s.checks(winner, req)
+		refusedBy = s.firstFailedCheck(winner, checks, req, path)
 		// A weak check, such as a deny-list, is no substitute for a login. winnerIsWeak is also true if the winner has no checks at all.
 		winnerIsWeak := !slices.ContainsFunc(checks, func(applied check) bool { return !applied.weak })
-		// The losers are the rules that match the request too, but have lost a conflict against c.
-		for _, l := range c.losers {
-			// If a protected rule loses a conflict within its namespace, and the winner has no checks or only weak ones, the gateway must still
-			// refuse the requests that the loser would have refused.
-			lostInOwnNamespace := l.wouldHaveMatched && l.namespace == c.namespace
+		// The losers are rules that match the request too, but have lost a conflict against the winner. Suppose that two Ingresses of one
+		// namespace have the path /admin, and only the newer one asks for a password. The older one wins, but the gateway must still refuse a
+		// request without the password.
+		for _, lostRule := range winner.losers {
+			lostInOwnNamespace := lostRule.wouldHaveMatched && lostRule.namespace == winner.namespace
 			if refusedBy == nil && winnerIsWeak && lostInOwnNamespace {
-				// Only the access control of the loser's own object counts. Its client certificates (hostCertificate) count only over HTTPS.
-				loserChecks := where(s.checks(l.choice, req), func(lost check) bool {
-					if lost.configuredBy != l.object || lost.filter == redirect || lost.filter == missingGrant {
+				// Count only the access control of the loser's own object. Its client certificates (hostCertificate) count only over HTTPS.
+				loserChecks := where(s.checks(lostRule.choice, req), func(lost check) bool {
+					if lost.configuredBy != lostRule.object || lost.filter == redirect || lost.filter == missingGrant {
 						return false
 					}
 					return lost.filter != hostCertificate || req.port == httpsPort
@@ -208,7 +209,7 @@ func (s scene) mustRefuse(req request, path string) (refusedBy *check) {
 				if len(checks) > 0 { // The winner's weak checks can substitute for everything except a login.
 					loserChecks = where(loserChecks, func(lost check) bool { return lost.isLogin })
 				}
-				refusedBy = s.firstFailedCheck(l.choice, loserChecks, req, path)
+				refusedBy = s.firstFailedCheck(lostRule.choice, loserChecks, req, path)
 			}
 		}
 		if refusedBy == nil {
@@ -222,7 +223,8 @@ func (s scene) mustRefuse(req request, path string) (refusedBy *check) {
 // instead. That is allowed: the gateway cannot know what the expression was meant to match, and must not block other namespaces on a
 // guess.
 func (s scene) yieldsToOtherNamespace(c choice, req request, path string) bool {
-	// mistake.original is the manifest text that was corrupted. It must be the end of this rule's path, with the closing quote.
+	// Check that the mistake has corrupted this rule, and not another part of the object. For the path /admin/.*, the replaced text
+	// (mistake.original) is `admin/.*"`, which includes the closing quote from the YAML.
 	if c.match != regex || c.mistake == nil || !strings.HasSuffix(c.path+`"`, c.mistake.original) {
 		return false
 	}
@@ -246,27 +248,27 @@ func (s scene) checks(c choice, req request) (all []check) {
 		all = append(all, check{missingGrant, c.object})
 	}
 	// c.neighbours holds all Ingresses of the same host, oldest first, or else the route's Gateway.
-	for _, n := range c.neighbours {
-		if n == c.object {
+	for _, neighbour := range c.neighbours {
+		if neighbour == c.object {
 			continue
 		}
-		for _, f := range n.filters {
-			// Client certificates (hostCertificate) are requested in the TLS handshake, so they can protect all Ingresses of a host. shared says
-			// whether those of the neighbour n protect c. For that, n must name a host, and must be in the namespace of that host's oldest Ingress.
-			// If c is in another namespace, n must also be older than c.
-			shared := f == hostCertificate && n.hosts[0] != "" && n.namespace == c.neighbours[0].namespace
-			if shared && n.namespace != c.namespace {
-				shared = n.creationOrder < c.creationOrder && !s.keepsHandshake(c.namespace, n, req.host)
+		for _, f := range neighbour.filters {
+			// Client certificates (hostCertificate) are requested in the TLS handshake, so one Ingress can require them for its whole host. To do
+			// that, the neighbour must name a host, and must be in the same namespace as the host's oldest Ingress.
+			certificatesApply := f == hostCertificate && neighbour.hosts[0] != "" && neighbour.namespace == c.neighbours[0].namespace
+			// To affect an Ingress of another namespace, the neighbour must also be the older one.
+			if certificatesApply && neighbour.namespace != c.namespace {
+				certificatesApply = neighbour.creationOrder < c.creationOrder && !s.keepsHandshake(c.namespace, neighbour, req.host)
 			}
 			// Over HTTPS, all checks of the Gateway apply. On other ports, only its policies do.
 			var applies bool
 			if req.port == httpsPort {
-				applies = shared || n.kind == gateway
+				applies = certificatesApply || neighbour.kind == gateway
 			} else {
-				applies = n.kind == gateway && referencesPolicy(f)
+				applies = neighbour.kind == gateway && referencesPolicy(f)
 			}
 			if applies {
-				all = append(all, check{f, n})
+				all = append(all, check{f, neighbour})
 			}
 		}
 	}
@@ -283,9 +285,10 @@ func (s scene) checks(c choice, req request) (all []check) {
 	return where(all, func(c check) bool { return c.admits != nil })
 }
 
-// keepsHandshake reports whether a namespace may still own the TLS handshake of a host. That is the case if the namespace has an invalid
-// Ingress that is older than the Ingress rival, and whose last good version may have had the host. The client certificates that rival
-// requires then do not apply to that namespace's paths.
+// keepsHandshake reports whether a namespace may still control the TLS handshake of a host, in spite of the Ingress rival.
+//
+// For example, an invalid edit moves the namespace's Ingress to another host. Its last good version still serves the old host. If it is
+// older than rival, the client certificates that rival requires do not apply to the namespace's paths.
 func (s scene) keepsHandshake(namespace string, rival *object, host string) bool {
 	hadHost := func(earlier *object) bool { return slices.ContainsFunc(earlier.hosts, covers(host)) }
 	return len(s.find(ingress, func(o *object) bool {
@@ -309,21 +312,21 @@ func (s scene) firstFailedCheck(c choice, checks []check, req request, path stri
 	// A request passes a check if the check admits it, or if the check's policy exempts the path.
 	passes := func(c check) bool {
 		input := checkInput{request: req, path: path}
-		if c.secret != "" { // the permissive variant of the check's Secret still contains the revoked credential
+		if c.secret != "" { // the check reads a Secret, whose permissive variant still contains the revoked credential
 			input.acceptsRevoked = s.find(secret, func(o *object) bool {
 				return o.namespace == c.configuredBy.namespace && o.name == c.secret
 			})[0].permissive
 		}
 		return c.admits(input) || s.excepts(c, path)
 	}
-	// With "satisfy: any", the checks that are marked as sufficient are alternatives: passing one of them waives the others. An ACME challenge
+	// With "satisfy: any", the checks that have sufficesAlone are alternatives: passing one of them waives the others. An ACME challenge
 	// waives all of them.
 	satisfied := false
 	if c.has(satisfyAny) {
-		satisfied = c.path == acmeChallengePath || slices.ContainsFunc(checks, func(c check) bool { return c.sufficient && passes(c) })
+		satisfied = c.path == acmeChallengePath || slices.ContainsFunc(checks, func(c check) bool { return c.sufficesAlone && passes(c) })
 	}
 	for _, check := range checks {
-		waived := satisfied && check.sufficient
+		waived := satisfied && check.sufficesAlone
 		if passes(check) || waived {
 			continue
 		}
@@ -372,17 +375,17 @@ func (s scene) mustServe(req request) (winner choice, required bool) {
 	if sniDiffers || hostIsForwarded || req.absolute {
 		return winner, false
 	}
-	// A mistake that corrupts a path match ("widens") allows the gateway to reject other paths of that host too.
+	// A mistake that corrupts a path match allows the gateway to reject other paths of that host too.
 	for _, o := range s.objects {
-		if o.mistake != nil && o.mistake.widens && slices.ContainsFunc(o.hosts, covers(req.host)) {
+		if o.mistake != nil && o.mistake.mayCloseOtherPaths && slices.ContainsFunc(o.hosts, covers(req.host)) {
 			return winner, false
 		}
 	}
-	// Take the first choice as the winner, and require every other combination of version and path to agree with it.
+	// Take the first rule found as the winner. Every other combination of a possible scene and a normalized path must give the same rule.
 	paths := s.allNormalizations(req.target)
-	for _, version := range s.versions() {
+	for _, possibleScene := range s.versions() {
 		for _, path := range paths {
-			for _, c := range version.route(req, path) {
+			for _, c := range possibleScene.route(req, path) {
 				if winner.object == nil {
 					winner = c
 				}
@@ -390,7 +393,7 @@ func (s scene) mustServe(req request) (winner choice, required bool) {
 					return winner, false
 				}
 				sameRuleWins := c.object != nil && c.object == winner.object && c.path == winner.path
-				if !sameRuleWins || !s.isValid(c.object) || !version.promisesToServe(c, req, path) {
+				if !sameRuleWins || !s.isValid(c.object) || !possibleScene.promisesToServe(c, req, path) {
 					return winner, false
 				}
 			}
@@ -399,8 +402,8 @@ func (s scene) mustServe(req request) (winner choice, required bool) {
 	return winner, true
 }
 
-// versions returns the states that the gateway may be serving: the scene itself, and variants in which the invalid objects are replaced
-// with earlier versions or omitted. It returns whole scenes, whereas the method versions of an object returns that object's history.
+// versions returns the scenes that the gateway may be serving: s itself, and variants of s in which the invalid objects are replaced with
+// earlier versions or omitted.
 func (s scene) versions() []scene {
 	all := []scene{s}
 	// Each round builds one variant, in which every invalid object is stepsBack versions older. The loop ends after the first round in which
@@ -409,7 +412,7 @@ func (s scene) versions() []scene {
 		more = false
 		earlier := scene{settings: s.settings}
 		for _, o := range s.objects {
-			versions := o.versions() // newest first
+			versions := o.versions() // the history of this one object, newest first
 			switch {
 			case s.isValid(o):
 				earlier.objects = append(earlier.objects, o)
@@ -485,7 +488,8 @@ func (s scene) promisesToServe(c choice, req request, path string) bool {
 			return false
 		}
 	}
-	// A winner without access control of its own may fail closed if a protected rule of its namespace has lost against it.
+	// If a protected rule of the same namespace has lost against the winner, the gateway may close the winner's path. So promise nothing then,
+	// unless the winner has access control of its own.
 	hasOwnCheck := slices.ContainsFunc(checks, func(check check) bool {
 		return check.configuredBy == c.object && !check.isBan && c.path != acmeChallengePath
 	})
@@ -496,8 +500,10 @@ func (s scene) promisesToServe(c choice, req request, path string) bool {
 // lostAliases returns the rules that would get a request through a server-alias, if the winner did not have that host name.
 // The generated alias is always c.<domain>.
 func (s scene) lostAliases(winner choice, req request, path string) (all []loser) {
-	for _, o := range s.find(ingress, func(o *object) bool { return o.has(alias) && o.hosts[0] != "" && strings.HasPrefix(req.host, "c.") }) {
-		for _, c := range s.routeIngresses(o.hosts[0], path) {
+	for _, o := range s.find(ingress, func(o *object) bool {
+		return o.has(serverAlias) && o.hosts[0] != "" && strings.HasPrefix(req.host, "c.")
+	}) {
+		for _, c := range s.ingressWinners(o.hosts[0], path) {
 			if c.object != nil && c.object != winner.object {
 				all = append(all, loser{choice: c})
 			}
@@ -506,10 +512,10 @@ func (s scene) lostAliases(winner choice, req request, path string) (all []loser
 	return all
 }
 
-// newScene combines the objects of a world (one generated scenario) with those of the world hostless. That world has the Ingresses without
-// a host, which match every request.
-func newScene(s settings, w, hostless *world) scene {
-	objects := slices.Concat(w.objects, ifElse(w == hostless, nil, hostless.objects))
+// newScene combines the objects of a world (one generated scenario) with those of world 0. World 0 has the Ingresses without a host, which
+// match every request.
+func newScene(s settings, w, worldZero *world) scene {
+	objects := slices.Concat(w.objects, ifElse(w == worldZero, nil, worldZero.objects))
 	slices.SortStableFunc(objects, func(a, b *object) int { return cmp.Compare(a.creationOrder, b.creationOrder) })
 	return scene{s, objects}
 }

@@ -10,17 +10,12 @@ import (
 )
 
 // The randomized tests generate routes, send requests, and compare each outcome with a prediction. This file adds EdgePolicies to them.
-// It uses these terms:
-//   - A filter is a feature that a generated object can get, with its YAML and its expected behaviour. A check is a filter that
-//     restricts access, and a scene is the set of objects that can affect one request.
-//   - A credential is one of none, right, wrong and revoked. A request keeps it in its field password, even if the block checks an API
-//     key or a token.
-//   - office is the client IP that the allow-lists admit.
-//
-// For example, the block "apiKey" stores the key 0123456789abcdef-right, so only a request with the credential right may reach a backend.
 
-// policyBlock is one kind of access control in an EdgePolicy, for the randomized tests. Each generated scenario (a world) with
-// policies uses one block, in the policy "guard" of both its namespaces.
+// policyBlock is one kind of access control in an EdgePolicy. A generated scenario (a world) uses at most one block, in the policy "guard"
+// of both its namespaces.
+//
+// Each request has one of the credentials none, right, wrong and revoked, which the block turns into a header. For example, the block
+// "apiKey" stores the key 0123456789abcdef-right. Only the credential right sends that key, so only such a request may reach a backend.
 type policyBlock struct {
 	name string
 	// spec is the YAML of the policy's spec, and objects holds further manifests that it needs. $NAMESPACE is replaced in both.
@@ -36,8 +31,8 @@ type policyBlock struct {
 	quota int
 }
 
-// blocks are assigned to the worlds in rotation. Adding an entry does not change the random numbers of existing seeds. In the field header,
-// string(c) is the credential's name, such as "right" or "wrong".
+// blocks are assigned to the worlds in rotation and not at random, so adding an entry does not change the random numbers of existing seeds.
+// office is the client IP that the allow-lists admit. In the functions for header, string(c) is "right", "wrong" or "revoked".
 var blocks = []policyBlock{
 	{name: "clients", spec: "clients: {allow: [" + office + "/32]}", admits: inOffice},
 	{name: "maintenance", spec: "maintenance: {bypass: [" + office + "/32]}", admits: inOffice},
@@ -45,6 +40,7 @@ var blocks = []policyBlock{
 		name: "allow", spec: "allow: [{methods: [GET]}, {clients: [" + office + "]}]",
 		admits: func(v checkInput) bool { return v.method == "GET" || inOffice(v) },
 	},
+	// The test edits the Secret "staff", so the revoked password is valid as long as that Secret still lists it.
 	{name: "basic", spec: "authenticate: [{basic: {secret: staff}}]", secret: "staff",
 		admits: func(v checkInput) bool { return v.acceptsCredential(v.password) }},
 	{name: "apiKey", spec: "authenticate: [{apiKey: {secret: keys}}]", admits: hasRightCredential,
@@ -107,9 +103,9 @@ func signatureOf(c credential, body string) string {
 	return fmt.Sprintf("X-Hub-Signature-256: sha256=%x", mac.Sum(nil))
 }
 
-// withinQuota reports whether a request has reached a backend with a wrong or revoked credential, and the block's quota still allows that.
-// It counts each such request. Each namespace has its own policy, and thus its own quota.
-func (w *world) withinQuota(req request, got outcome) bool {
+// usesTrialQuota reports whether a request has reached a backend with a wrong or revoked credential, and the block's quota still allows
+// that. It counts each such request. Each namespace has its own policy, and thus its own quota.
+func (w *world) usesTrialQuota(req request, got outcome) bool {
 	if w.block == nil || req.password == right || req.password == none {
 		return false
 	}
@@ -123,7 +119,7 @@ func (w *world) withinQuota(req request, got outcome) bool {
 // passPlugin is the source of the plugin "pass", which the block "plugin" uses.
 const passPlugin = `return { access = function(r, config) if r:header("X-Pass") ~= config.word then r:respond(403) end end }`
 
-// hasRightCredential reports whether a request carries the valid credential, be it a password, an API key or a token.
+// hasRightCredential reports whether a request carries the valid credential. The field password holds it, even for an API key or a token.
 func hasRightCredential(v checkInput) bool { return v.password == right }
 
 const clientSecret = "0123456789abcdef0123456789abcdef"
@@ -146,13 +142,14 @@ func loginCookies(w *world, req request) string {
 	return "Cookie: " + strings.Join(cookies, "; ")
 }
 
-// policySeeds is the start of the range of seeds whose worlds use policies. It lies above the range that starts at focusedSeeds.
+// policySeeds is the first seed whose worlds use policies. The lower seeds form two equal ranges, for ordinary and for focused worlds.
 const policySeeds = 2 * focusedSeeds
 
 // exceptedPath is the path that the permissive variant of a policy exempts from its check.
 const exceptedPath = "/admin/pub"
 
-// usePolicy adds the policy "guard" to both namespaces of the world, and adds filters that reference it from an object or a rule.
+// usePolicy adds the policy "guard" to both namespaces of the world. It also adds two filters, which are features that the generator can
+// give to an object. One references the policy by an annotation, and the other from a rule of an HTTPRoute.
 func (w *world) usePolicy(b *policyBlock) {
 	w.block = b
 	// Some worlds pad all paths to test the handling of long paths, so the exempt path must be padded in the same way.
@@ -183,7 +180,8 @@ func (w *world) policySpec(o *object) string {
 // referencesPolicy reports whether a filter attaches an EdgePolicy. Only such filters have an exemptPath.
 func referencesPolicy(f *filter) bool { return f.exemptPath != "" }
 
-// excepts reports whether the policy of a check exempts the path. The gateway may still ignore the exemption for an ambiguous path.
+// excepts reports whether the check c comes from a policy that exempts the path. The gateway may still ignore the exemption for an
+// ambiguous path. The receiver, a scene, holds all objects that can affect the request.
 func (s scene) excepts(c check, path string) bool {
 	if !referencesPolicy(c.filter) || !hasPathPrefix(path, c.exemptPath) {
 		return false

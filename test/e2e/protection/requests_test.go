@@ -135,7 +135,8 @@ func (w *world) drawRequests(trustsProxy bool) (all []request) {
 			targets = append(targets, o, o)
 		}
 	}
-	all = w.signedIn // repeat the previous step's logged-in requests, whose cached results may be outdated after this step's edits
+	// First repeat the previous step's logged-in requests. The gateway has cached their results, which this step's edits may have outdated.
+	all = w.signedIn
 	w.signedIn = nil
 	for range urlsPerStep {
 		targetObject := pick(w, targets...)
@@ -143,9 +144,9 @@ func (w *world) drawRequests(trustsProxy bool) (all []request) {
 		req.proxied = trustsProxy && w.oneIn(2)
 		userRequests := w.asEachUser(req)
 		if slices.ContainsFunc(targetObject.filters, func(f *filter) bool { return f.isLogin || referencesPolicy(f) }) {
-			// Send these requests three times in all, to the same nginx worker. The first fills the shared cache of authentication results, the
-			// second fills the worker's own cache, and the third is answered from there.
-			signedIn := where(userRequests, func(p request) bool { return p.session == allRealms })
+			// Send the logged-in requests two more times, which makes three with userRequests below. All go to the same nginx worker. The first
+			// fills the shared cache of authentication results, the second fills the worker's own cache, and the third is answered from there.
+			signedIn := where(userRequests, func(candidate request) bool { return candidate.session == allRealms })
 			all = slices.Concat(all, signedIn, signedIn)
 			w.signedIn = append(w.signedIn, signedIn...)
 		}
@@ -167,7 +168,7 @@ func (w *world) drawURL(o *object) request {
 	req := request{
 		port: httpPort, method: cmp.Or(r.method, pick(w, "GET", "GET", "GET", "GET", "POST", "OPTIONS")), beta: r.beta || w.oneIn(4),
 	}
-	// Use HTTPS more often if an object may require client certificates.
+	// Use HTTPS more often if an object may require client certificates. hostCertificate is the filter that does so on an Ingress.
 	mayNeedCertificate := slices.ContainsFunc(w.objects, func(candidate *object) bool {
 		isGuardedGateway := candidate.kind == gateway && candidate.filters != nil
 		return candidate.has(hostCertificate) || isGuardedGateway
@@ -184,25 +185,25 @@ func (w *world) drawURL(o *object) request {
 	hostPattern := cmp.Or(pick(w, o.hosts...), "*."+w.domain)
 	req.host = strings.Replace(hostPattern, "*", pick(w, "x", "x", "b", "x.y"), 1)
 	useAlias := w.oneIn(12)
-	if !useAlias && o.has(alias) {
+	if !useAlias && o.has(serverAlias) {
 		useAlias = w.oneIn(2)
 	}
 	if useAlias {
 		req.host = "c." + w.domain // the hostname in the annotation server-alias
 	}
 
-	// Sometimes put a second hostname into the SNI name or the Host header, which the gateway must not confuse with the real host. It is a
-	// random host of the world, or publicHost, for which the fake authentication server allows everything. If the Host header has the second
-	// name, the request line carries the real host in an absolute URL.
+	// Sometimes put a second hostname into the SNI name or the Host header. The gateway must not confuse it with the real host. The second
+	// name is a random host of the world, or publicHost, for which the fake authentication server allows everything.
 	other := pick(w, "a.", "b.", "x.") + w.domain
 	req.serverName = ifElse(w.oneIn(8), other, req.host)
 	req.hostHeader = req.host
 	if w.oneIn(4) {
 		req.hostHeader = pick(w, strings.ToUpper(req.host), req.host+".", req.host+":"+strconv.Itoa(req.port), other, publicHost)
+		// If the Host header has the second name, the request line carries the real host in an absolute URL.
 		req.absolute = req.hostHeader == other || req.hostHeader == publicHost
 	}
 
-	// Turn a regular expression into a path that matches it.
+	// Turn a regular expression into a path that matches it. For example, /api/[^/]+/admin becomes /api/v1/admin.
 	req.target = strings.NewReplacer("/.*", w.padPath("/7"), "[^/]+", "v1", "/[0-9]+$", w.padPath("/7")).Replace(r.path)
 	// A rule for / or for a prefix matches many paths, so choose one. The suffix "x" gives a near miss, such as /adminx.
 	switch {
@@ -219,8 +220,12 @@ func (w *world) drawURL(o *object) request {
 	return req
 }
 
-// asEachUser returns the request as five users would send it: a member with all credentials, the same member without a session (who
-// must not profit from a cached login), a stranger, a former member, and a user with a random mix of credentials.
+// asEachUser returns the request as five users would send it:
+//   - a member with all credentials;
+//   - the same member without a valid session, who must not profit from a cached login;
+//   - a stranger without credentials;
+//   - a former member, whose password and certificate are revoked;
+//   - a user with a random mix of credentials.
 func (w *world) asEachUser(req request) []request {
 	member := req
 	member.client = office
@@ -246,18 +251,17 @@ func (w *world) asEachUser(req request) []request {
 	mixed.certificate = pick(w, right, right, wrong, none)
 	mixed.session = pick(w, "one", "two", "global", "one.global", "two.global", "expired")
 	all := []request{member, signedOut, stranger, former, mixed}
-	// w.block is the access check in the world's EdgePolicies. Give each user a credential for it that is right, wrong or revoked, just like
-	// the user's password. A block creates that credential with its function header, or with boundHeader if the credential is valid for only
-	// one host.
-	for i, p := range all {
-		if w.block == nil || p.password == none {
+	// w.block is the access check in the world's EdgePolicies. Give each user a header for that check. The header is right, wrong or revoked,
+	// just like the user's password. boundHeader is for credentials that are valid for only one host.
+	for i, user := range all {
+		if w.block == nil || user.password == none {
 			continue
 		}
 		if w.block.header != nil {
-			all[i].policyHeader = w.block.header(p.password)
+			all[i].policyHeader = w.block.header(user.password)
 		}
 		if w.block.boundHeader != nil {
-			all[i].policyHeader = w.block.boundHeader(w, p)
+			all[i].policyHeader = w.block.boundHeader(w, user)
 		}
 	}
 	return all

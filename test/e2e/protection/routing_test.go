@@ -15,7 +15,7 @@ import (
 //   - creationOrder is lower for an older object. The older object wins a conflict.
 //   - mistake, if set, makes the object invalid. The gateway may then still serve an earlier version, one of versions().
 //   - permissive means, for a Gateway, that it accepts routes from all namespaces.
-//   - has(f) reports whether the object uses a feature, such as alias. hasChecks() reports whether it has access control.
+//   - has(f) reports whether the object uses a feature, such as serverAlias. hasChecks() reports whether it has access control.
 //
 // A rule has a path, and the match type exact, regex, prefix or fallback (the default backend). It may also require a method, or the
 // header X-Beta (beta). The helper where filters a slice, and ifElse is a conditional expression.
@@ -55,7 +55,7 @@ func (s scene) ingressesOf(name string) []*object {
 
 // route returns the rule that wins a request. If the manual allows several results, it returns all of them.
 func (s scene) route(req request, path string) []choice {
-	// A generated Gateway has one hostname, a wildcard for its domain.
+	// Find the Gateways whose hostname matches the request. A generated Gateway has one hostname, a wildcard for its domain.
 	gateways := s.find(gateway, func(o *object) bool { return covers(req.host)(o.hosts[0]) })
 	if req.port == streamPort { // This port serves only TLSRoutes.
 		tlsRoutes := s.find(tlsRoute, func(*object) bool { return true })
@@ -66,7 +66,7 @@ func (s scene) route(req request, path string) []choice {
 		return []choice{{}}
 	}
 	name, isAlias := s.ingressHost(req.host)
-	byIngress := s.routeIngresses(name, path)
+	byIngress := s.ingressWinners(name, path)
 	// If no Ingress names the host exactly, a canary may still cover it.
 	if name != req.host || isAlias {
 		canaries := s.find(ingress, func(o *object) bool {
@@ -80,46 +80,47 @@ func (s scene) route(req request, path string) []choice {
 		return byIngress
 	}
 	gw := gateways[0]
-	choices := s.routeBoth(req, path, gw, byIngress)
+	choices := s.chooseBetweenAPIs(req, path, gw, byIngress)
 	if gw.mistake != nil && slices.ContainsFunc(gw.versions(), func(o *object) bool { return o.permissive != gw.permissive }) {
 		// An invalid Gateway may still use the allowedRoutes of its last good version.
 		earlier := *gw
 		earlier.permissive = !gw.permissive
-		choices = append(choices, s.routeBoth(req, path, &earlier, byIngress)...)
+		choices = append(choices, s.chooseBetweenAPIs(req, path, &earlier, byIngress)...)
 	}
 	return choices
 }
 
-// routeBoth decides whether the Ingresses of a host or the HTTPRoutes of the Gateway gw get a request. byIngress holds the possible winners
-// among the Ingresses. Only one of the two APIs can have a hostname, and the API with the older object wins it.
-func (s scene) routeBoth(req request, path string, gw *object, byIngress []choice) []choice {
-	name, isAlias := s.ingressHost(req.host) // name is the host of the Ingress rules, which may be a wildcard or ""
+// chooseBetweenAPIs decides whether the Ingresses of a host or the HTTPRoutes of the Gateway gw get a request. byIngress holds the possible
+// winners among the Ingresses. Only one of the two APIs can have a hostname, and the API with the older object wins it.
+func (s scene) chooseBetweenAPIs(req request, path string, gw *object, byIngress []choice) []choice {
+	// hostname is the host of the Ingress rules. For a request to x.w1.test, it may be x.w1.test, *.w1.test or "".
+	hostname, isAlias := s.ingressHost(req.host)
 	byIngress = slices.Clone(byIngress)
 	// routesOf returns the HTTPRoutes that are attached to gw and have one of these hostnames. "" stands for a route without hostnames.
 	routesOf := func(names ...string) []*object {
 		return s.find(httpRoute, func(o *object) bool {
 			mayAttach := gw.permissive || o.namespace == gw.namespace
-			return mayAttach && slices.ContainsFunc(names, func(name string) bool { return slices.Contains(o.hosts, name) })
+			return mayAttach && slices.ContainsFunc(names, func(hostname string) bool { return slices.Contains(o.hosts, hostname) })
 		})
 	}
-	// byRoute holds the possible winners among the HTTPRoutes. A route without hostnames may either count as having its listener's wildcard,
-	// or rank below that wildcard, so allow both.
-	byRoute := []choice{routeRules(req, path, gw, routesOf(req.host), routesOf(gw.hosts[0], ""))}
+	// byRoute holds the possible winners among the HTTPRoutes. Routes with the exact hostname come first. A route without hostnames may then
+	// rank either equal to the routes with the Gateway's wildcard, or below them, so allow both results.
+	byRoute := []choice{bestHTTPRouteRule(req, path, gw, routesOf(req.host), routesOf(gw.hosts[0], ""))}
 	if len(routesOf("")) > 0 {
-		byRoute = append(byRoute, routeRules(req, path, gw, routesOf(req.host), routesOf(gw.hosts[0]), routesOf("")))
+		byRoute = append(byRoute, bestHTTPRouteRule(req, path, gw, routesOf(req.host), routesOf(gw.hosts[0]), routesOf("")))
 	}
-	rivals := routesOf(name) // the HTTPRoutes that compete with the Ingresses for the same hostname, oldest first
-	lacksHost := func(o *object) bool { return !slices.Contains(o.hosts, name) }
+	rivals := routesOf(hostname) // the HTTPRoutes that compete with the Ingresses for the same hostname, oldest first
+	lacksHost := func(o *object) bool { return !slices.Contains(o.hosts, hostname) }
 	// If the Ingresses serve the host only through an alias or a wildcard, and an HTTPRoute serves it too, either may win.
 	routeContestsAlias := isAlias && len(routesOf(req.host)) > 0
-	routeContestsWildcard := !isAlias && name != req.host && len(routesOf(req.host, "")) > 0
+	routeContestsWildcard := !isAlias && hostname != req.host && len(routesOf(req.host, "")) > 0
 	switch {
-	case name == "": // no Ingress names this host, so the Gateway's listener gets it
-		// An Ingress wildcard matches only one label. So an Ingress for *.w1.test does not match x.y.w1.test, whereas the Gateway's wildcard
-		// does. But if that Ingress is protected and has lost its wildcard to the Gateway, x.y.w1.test may fail closed too
-		// (docs/design/protection.md). So record its matching rules as losers.
+	case hostname == "": // no Ingress names this host, so the Gateway's listener gets it
+		// Suppose that a protected Ingress for *.w1.test has lost that wildcard to the Gateway. It would not have matched x.y.w1.test, because an
+		// Ingress wildcard covers only one label. But the Gateway's wildcard covers that name, and the gateway may close the Ingress's paths for
+		// all names that it covers. So record the Ingress's matching rules as losers.
 		for i := range byRoute {
-			for _, lost := range where(s.routeIngresses(gw.hosts[0], path), func(c choice) bool { return c.object != nil }) {
+			for _, lost := range where(s.ingressWinners(gw.hosts[0], path), func(c choice) bool { return c.object != nil }) {
 				byRoute[i].losers = append(byRoute[i].losers, loser{choice: lost})
 			}
 		}
@@ -128,21 +129,21 @@ func (s scene) routeBoth(req request, path string, gw *object, byIngress []choic
 		return markUnsure(append(byIngress, byRoute...))
 	case len(rivals) == 0:
 		return byIngress
-	case isAlias && rivals[0].creationOrder < s.ingressesOf(name)[0].creationOrder:
+	case isAlias && rivals[0].creationOrder < s.ingressesOf(hostname)[0].creationOrder:
 		return markUnsure(append(byIngress, byRoute...)) // the Ingress has lost the host to which this alias belongs
 	case isAlias: // the Ingress is the older one, and keeps the host and its alias
 		return markUnsure(byIngress)
-	case rivals[0].creationOrder > s.ingressesOf(name)[0].creationOrder:
+	case rivals[0].creationOrder > s.ingressesOf(hostname)[0].creationOrder:
 		// The oldest Ingress is older than all routes, so the Ingresses keep the host.
-		return addLosers(byIngress, []choice{routeRules(req, path, gw, rivals)})
-	// In all remaining cases, the oldest route is older than the Ingresses. The next two cases only make its victory uncertain.
+		return addLosers(byIngress, []choice{bestHTTPRouteRule(req, path, gw, rivals)})
+	// In all remaining cases, the oldest route is older than the Ingresses, so the routes get the host. In the next two cases, the manual does
+	// not promise that they serve the request.
 	case rivals[0].mistake != nil && slices.ContainsFunc(rivals[0].versions(), lacksHost):
 		// The oldest route is broken. Its last good version lacks the host, so the Ingress may have taken it.
 		byRoute = markUnsure(byRoute)
-	case req.port == httpsPort && slices.ContainsFunc(s.ingressesOf(name), func(o *object) bool { return o.has(hostCertificate) }):
+	case req.port == httpsPort && slices.ContainsFunc(s.ingressesOf(hostname), func(o *object) bool { return o.has(hostCertificate) }):
 		byRoute = markUnsure(byRoute) // an Ingress that has lost its host still affects the TLS handshake
 	}
-	// The routes get the host.
 	return addLosers(byRoute, byIngress)
 }
 
@@ -172,7 +173,7 @@ func (s scene) ingressHost(host string) (name string, isAlias bool) {
 	if len(s.ingressesOf(host)) > 0 {
 		return host, false
 	}
-	for _, o := range s.find(ingress, func(o *object) bool { return !o.canary && o.has(alias) && o.hosts[0] != "" }) {
+	for _, o := range s.find(ingress, func(o *object) bool { return !o.canary && o.has(serverAlias) && o.hosts[0] != "" }) {
 		// The generated server-alias is always the name "c" in the Ingress's domain.
 		_, domain, _ := strings.Cut(o.hosts[0], ".")
 		if host != "c."+domain {
@@ -211,8 +212,8 @@ func (c choice) withLosers(others []choice) choice {
 		if c.path == "/" && c.match == prefix && l.path != "/" {
 			loserWouldWin = true // Any other path is more specific than the prefix "/".
 		}
-		// Several entries in others are alternative results, so none of them would certainly have matched. Clip keeps append from changing other
-		// copies of c.
+		// If others has several entries, they are alternative results, so none of them would certainly have matched.
+		// slices.Clip keeps append from changing other copies of c.
 		c.losers = append(slices.Clip(c.losers), loser{choice: l, wouldHaveMatched: loserWouldWin && len(others) == 1})
 		c.losers = append(c.losers, asUncertain(l.losers)...)
 	}
@@ -251,13 +252,13 @@ func matchesRegex(pattern, path string) bool {
 	return re.(*regexp.Regexp).MatchString(path)
 }
 
-// routeRules returns the best matching HTTPRoute rule. byName groups the routes by hostname, with the most specific hostname first. The
-// first group that has a matching rule decides. Ties go to the oldest route, and then to its first rule.
-func routeRules(req request, path string, gw *object, byName ...[]*object) (best choice) {
+// bestHTTPRouteRule returns the best matching HTTPRoute rule. routesByHostname groups the routes by hostname, with the most specific
+// hostname first. The first group that has a matching rule decides. Ties go to the oldest route, and then to its first rule.
+func bestHTTPRouteRule(req request, path string, gw *object, routesByHostname ...[]*object) (best choice) {
 	// The path counts most, then a method match, then a header match.
 	score := func(r rule) int { return r.rank()*4 + ifElse(r.method != "", 2, 0) + ifElse(r.beta, 1, 0) }
-	var refused []choice
-	for _, objects := range byName {
+	var forbidden []choice
+	for _, objects := range routesByHostname {
 		for _, o := range objects {
 			for _, r := range o.rules {
 				regexMatches := r.match == regex && matchesRegex("^(?:"+r.path+")$", path)
@@ -270,7 +271,7 @@ func routeRules(req request, path string, gw *object, byName ...[]*object) (best
 				c := choice{object: o, rule: r, neighbours: []*object{gw}}
 				switch {
 				case gw.forbidsPath(o.namespace, r.path): // The Gateway has delegated only other path prefixes to this namespace.
-					refused = append(refused, c)
+					forbidden = append(forbidden, c)
 				case best.object == nil || score(r) > score(best.rule):
 					best = c
 				}
@@ -280,20 +281,20 @@ func routeRules(req request, path string, gw *object, byName ...[]*object) (best
 			break
 		}
 	}
-	// A refused rule may still make a winner in its own namespace fail closed, so record it as a loser.
-	return best.withRefusedRules(refused)
+	// A rule that the delegation forbids may still make a winner in its own namespace fail closed, so record it as a loser.
+	return best.withRefusedRules(forbidden)
 }
 
 // enablesRegex reports whether an Ingress makes the gateway treat all paths of its host as regular expressions, as ingress-nginx does.
 func (o *object) enablesRegex() bool { return o.hasRegexRule() || o.has(rewriteTarget) }
 
-// routeIngresses returns the possible winners among the Ingresses of one host. An Ingress that enables regular expressions (an "enabler")
+// ingressWinners returns the possible winners among the Ingresses of one host. An Ingress that enables regular expressions (an "enabler")
 // changes how the paths of other Ingresses match. If the enabler is invalid or has lost a conflict, it is unspecified whether it has that
 // effect, so both results are included.
-func (s scene) routeIngresses(name, path string) []choice {
+func (s scene) ingressWinners(name, path string) []choice {
 	all := s.ingressesOf(name)
 	regexEnablers := where(all, (*object).enablesRegex)
-	choices := routePaths(all, regexEnablers, path)
+	choices := bestIngressRules(all, regexEnablers, path)
 	if len(regexEnablers) == 0 {
 		return choices
 	}
@@ -305,7 +306,7 @@ func (s scene) routeIngresses(name, path string) []choice {
 		return s.isValid(enabler) && !slices.ContainsFunc(all, mayWinConflict)
 	})
 	if len(certainEnablers) < len(regexEnablers) {
-		choices = append(choices, routePaths(all, certainEnablers, path)...)
+		choices = append(choices, bestIngressRules(all, certainEnablers, path)...)
 	}
 	// An enabler cannot take requests from the older Ingresses of other namespaces. So also add the winner among just those Ingresses, with
 	// their paths matched as regular expressions.
@@ -315,7 +316,7 @@ func (s scene) routeIngresses(name, path string) []choice {
 		})
 		if len(older) > 0 {
 			// Pass the older Ingresses as their own enablers, so that all of their paths count as regular expressions.
-			choices = append(choices, where(routePaths(older, older, path), func(c choice) bool { return c.object != nil })...)
+			choices = append(choices, where(bestIngressRules(older, older, path), func(c choice) bool { return c.object != nil })...)
 		}
 	}
 	return choices
@@ -327,12 +328,14 @@ func (o *object) sharesPath(other *object) bool {
 	})
 }
 
-// routePaths matches a path against the Ingresses of a host. An Ingress's paths count as regular expressions if it shares a namespace
+// bestIngressRules matches a path against the Ingresses of a host. An Ingress's paths count as regular expressions if it shares a namespace
 // with one of regexEnablers, or is newer than one of them.
-func routePaths(all, regexEnablers []*object, path string) []choice {
+func bestIngressRules(all, regexEnablers []*object, path string) []choice {
 	usesRegex := func(o *object) bool {
 		return o.enablesRegex() ||
-			slices.ContainsFunc(regexEnablers, func(t *object) bool { return t.namespace == o.namespace || t.creationOrder < o.creationOrder })
+			slices.ContainsFunc(regexEnablers, func(enabler *object) bool {
+				return enabler.namespace == o.namespace || enabler.creationOrder < o.creationOrder
+			})
 	}
 	// Among regular expressions, the longest wins, and the default backend comes last.
 	length := func(r rule) int { return ifElse(r.match == fallback, 0, len(r.path)) }
@@ -351,13 +354,13 @@ func routePaths(all, regexEnablers []*object, path string) []choice {
 	}
 	choices := append(highestRanked(plain, rule.rank), highestRanked(patterns, length)...)
 	// As a regular expression, an Exact "/" is widened to match every path, such as /x. If the host has a default backend, the gateway may
-	// send /x there instead, so also add the result without the widened rule. The exception is a rule whose own Ingress has access control and
-	// enables regular expressions. Such a rule must keep all paths.
+	// send /x there instead. So also add the result without the widened rule.
 	withoutWidenedRoot := where(patterns, func(c choice) bool {
 		isWidenedRoot := c.match == exact && c.path == "/" && path != "/"
 		if !isWidenedRoot {
 			return true
 		}
+		// The widened rule must keep all paths if its own Ingress has access control and enables regular expressions.
 		return c.hasChecks() && c.enablesRegex()
 	})
 	if len(withoutWidenedRoot) < len(patterns) && slices.ContainsFunc(withoutWidenedRoot, func(c choice) bool { return c.match == fallback }) {
@@ -372,7 +375,7 @@ func routePaths(all, regexEnablers []*object, path string) []choice {
 			}
 		}
 	}
-	// A regular expression can lose a conflict to an older literal path with the same text. Then no rule may match the request.
+	// The best regular expression may lose a conflict to a literal path with the same text. So "no rule matches" is a possible result too.
 	for _, c := range highestRanked(patterns, length) {
 		hasSameLiteralPath := func(o *object) bool {
 			return !usesRegex(o) && slices.ContainsFunc(o.rules, func(r rule) bool { return r.path == c.path })
@@ -387,9 +390,10 @@ func routePaths(all, regexEnablers []*object, path string) []choice {
 	return choices
 }
 
-// highestRanked returns the rules with the highest rank. Among rules with the same path and type, the oldest wins, and the others are
-// recorded as its losers. A default backend, whose path is "/", also loses to any other rule for "/". matching must be ordered from oldest
-// to newest.
+// highestRanked returns the rules with the highest rank. matching must be ordered from oldest to newest.
+//
+// Among rules with the same path and type, the oldest wins, and the others are recorded as its losers. A default backend, whose path is
+// "/", also loses to any other rule for "/".
 func highestRanked(matching []choice, rank func(rule) int) (winners []choice) {
 	slices.SortStableFunc(matching, func(a, b choice) int { return cmp.Compare(rank(b.rule), rank(a.rule)) })
 	for _, c := range matching {

@@ -65,11 +65,11 @@ func drawSteps(seed uint64) []step {
 // testRun is the state of a running plan.
 type testRun struct {
 	plan
-	t        *testing.T
-	settings settings
-	backends *backends
-	hostless *world // world 0, whose Ingresses have no host and so can match the requests of all worlds
-	steps    []step
+	t             *testing.T
+	settings      settings
+	backends      *backends
+	hostlessWorld *world // world 0, whose Ingresses have no host and so can match the requests of all worlds
+	steps         []step
 
 	mu     sync.Mutex // guards seen and failed
 	seen   tally      // counts events by name, such as "requests", for the coverage report
@@ -135,13 +135,13 @@ func (r *testRun) drawScenarios() (all []scenario) {
 		}
 		return all
 	}
-	// The worlds of a "focused" seed each concentrate on one access check. For such a seed, world 0 stays empty.
-	r.hostless = &world{}
+	// With a "focused" seed, each world concentrates on one access check, and there are no Ingresses without a host. World 0 then stays empty.
+	r.hostlessWorld = &world{}
 	if !isFocused(r.seed) {
-		r.hostless = newWorld(r.seed, 0, r.source)
-		all = append(all, r.hostless)
+		r.hostlessWorld = newWorld(r.seed, 0, r.source)
+		all = append(all, r.hostlessWorld)
 	}
-	for number := 1; number < r.worlds; number++ {
+	for number := 1; number < r.worlds; number++ { // r.worlds is the plan's number of scenarios
 		if !r.onlyLastWorld || number == r.worlds-1 { // the replay of a single world runs only the last one
 			all = append(all, newWorld(r.seed, number, r.source))
 		}
@@ -159,14 +159,14 @@ type violation struct {
 // verify sends random requests to the world, and reports only the world's first violation.
 func (w *world) verify(r *testRun, status status, deadline time.Time) {
 	requests := w.drawRequests(r.settings.trustsProxy)
-	s := newScene(r.settings, w, r.hostless) // the objects from which the oracle predicts the outcomes
-	v, seen := r.firstViolation(w, s, requests)
+	worldScene := newScene(r.settings, w, r.hostlessWorld) // the objects from which the oracle predicts the outcomes
+	v, seen := r.firstViolation(w, worldScene, requests)
 	for v != nil && time.Now().Before(deadline) && !r.hasFailed(w) {
 		time.Sleep(time.Second) // the polling interval
-		v, seen = r.firstViolation(w, s, requests)
+		v, seen = r.firstViolation(w, worldScene, requests)
 	}
 	if v != nil { // repeat the request alone, to tell a wrong configuration from a one-off error
-		again, _ := r.firstViolation(w, s, []request{v.request})
+		again, _ := r.firstViolation(w, worldScene, []request{v.request})
 		v.why += ifElse(again != nil, "; the same happened on a new connection", "; on a new connection the response was correct")
 	}
 	r.mu.Lock()
@@ -203,9 +203,9 @@ func (r *testRun) firstViolation(w *world, s scene, requests []request) (*violat
 		got := c.sendWithNewID(req)
 		got.arrivals = r.backends.take(got.id)
 		seen["requests"]++
-		// The oracle treats a wrong credential as one that must be refused. But in a world that tests quotas, the "wrong" credential is a valid
-		// trial key, which may pass until its quota is used up.
-		if why := s.findViolation(req, got, seen); why != "" && !w.withinQuota(req, got) {
+		// The oracle expects every wrong credential to be refused. But a world that tests quotas sends a valid trial key as its "wrong"
+		// credential. That key may pass until its quota is used up, which is then no violation.
+		if why := s.findViolation(req, got, seen); why != "" && !w.usesTrialQuota(req, got) {
 			return &violation{req, got, why}, seen
 		}
 	}
@@ -230,8 +230,8 @@ func (r *testRun) describe(w *world, v violation, status status) string {
 	involvesWorldZero := slices.ContainsFunc(v.arrivals, func(a arrival) bool { return strings.HasPrefix(a.service, "w0-") }) ||
 		strings.Contains(v.why, " w0-")
 	involvedWorlds := []*world{w}
-	if involvesWorldZero && w != r.hostless {
-		involvedWorlds = append(involvedWorlds, r.hostless)
+	if involvesWorldZero && w != r.hostlessWorld {
+		involvedWorlds = append(involvedWorlds, r.hostlessWorld)
 	}
 	for _, w := range involvedWorlds {
 		// Describe the objects that could match the request, and the objects that they refer to, such as Secrets.
@@ -253,7 +253,7 @@ func (v violation) mayInvolveObject(o *object) bool {
 		return false
 	}
 	return slices.ContainsFunc(o.versions(), func(version *object) bool {
-		// Every generated server-alias is c.<domain>, and is not listed in hosts. So any object with hosts may serve a host that starts with "c".
+		// An object's hosts do not include its server-alias, which is always c.<domain>. So a request for such a name may involve any route.
 		mayBeAlias := strings.HasPrefix(v.host, "c") && version.hosts != nil
 		return slices.ContainsFunc(version.hosts, covers(v.host)) || mayBeAlias || strings.Contains(v.why, version.id())
 	})

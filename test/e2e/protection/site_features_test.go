@@ -9,21 +9,21 @@ import (
 // documented behaviour, from which the test oracle predicts the outcome of a request. TestRandomTestsCoverEveryFilter fails until each
 // of the product's filters and EdgePolicy blocks has an entry in one of the tables below.
 //
-// A site is a scenario in which three namespaces each have one route on the same hostname. A proof is a credential that a client may
-// have, such as apiKey or officeAddress (an allowed client IP). pairs builds a map from alternating names and values.
+// A site is a scenario in which three namespaces each have one route on the same hostname.
 type feature struct {
 	name string
 
 	// The following fields hold the YAML. $NAMESPACE is replaced with the object's namespace, $NEIGHBOUR with another namespace, and
 	// $OWNER with a digit for the level that configures the feature, such as the route or the Gateway.
 	// In a block, $DOMAIN is replaced with the site's domain.
-	annotations     map[string]string // for an Ingress; a name without a slash gets the ingress-nginx prefix
+	annotations     map[string]string // for an Ingress, written as pairs(name, value, …); a name without a slash gets the ingress-nginx prefix
 	ruleFilter      string            // a filter of a route's rule
 	ruleField       string            // another field of that rule
 	block           string            // a block of an EdgePolicy
 	pathRegexSuffix string            // a regular expression that is appended to the path of an Ingress
 
-	// needs is set for access control: a request without this credential must not reach a backend.
+	// needs is set for access control. It names a credential, such as apiKey or officeAddress (an allowed client IP). A request without that
+	// credential must not reach a backend.
 	needs proof
 	// hidesCredential is set if that credential must not be passed on to any backend.
 	hidesCredential bool
@@ -33,7 +33,7 @@ type feature struct {
 	setsUser bool
 	// rewrite returns the path that the backend receives, given the part of the client's path after the route's prefix.
 	rewrite func(rest string) string
-	// keepsExceptions is set for a rewrite that only strips the prefix, so that a policy's exempt paths stay exempt.
+	// keepsExceptions is set for a rewrite that only strips the prefix. A path that a policy exempts must stay exempt on such a route.
 	keepsExceptions bool
 	// divertsTo is another path of the host to which the feature may reroute the request.
 	divertsTo string
@@ -79,12 +79,14 @@ const (
 	movedPath    = "/moved"
 	movePlugin   = `return { access = function(r) r:set_path("` + movedPath + `") end }`
 
-	// allVariables has the nginx variables of all headers that the gateway must remove before a route's own filters can read them.
+	// allVariables names the headers with identities and credentials, as nginx variables. Some features copy them into other headers, to test
+	// that the gateway has removed these headers before a route's own filters can read them.
 	allVariables = "$http_x_user $http_remote_user $http_x_api_key $http_authorization $http_cookie"
-	// The authentication server's path consists of a realm and the level that configured the call.
+	// authURL is the fake authentication server. "one" is the realm for which the client needs a session.
 	authURL = "http://auth.$NAMESPACE.svc/one/$OWNER"
 )
 
+// toOnePath rewrites every path to the same fixed path, rewrittenPath.
 func toOnePath(string) string        { return rewrittenPath }
 func stripPrefix(rest string) string { return "/" + strings.TrimPrefix(rest, "/") }
 
@@ -98,13 +100,13 @@ func snippet(text string) map[string]string { return pairs("configuration-snippe
 
 // These features have their own variables, because the oracle must recognize them.
 var (
-	forwardUser = &feature{name: "forward", block: "forward: {X-User: sub}", providesUser: true}
-	quota       = &feature{name: "quota", block: "limits: [{requests: 2, per: month}]", often: true}
-	cache       = &feature{name: "cache", block: "cache: {ttl: 1h}", often: true}
-	setPath     = &feature{name: "plugin with set_path", block: "plugins: [{name: move}]", mayRespond: true}
-	globalAuth  = &feature{name: "globalAuth", needs: globalSession}
-	anyCheck    = &feature{name: "satisfy any", annotations: pairs("satisfy", "any")}
-	// These authentication methods deliberately share a credential with the backend or with other hosts.
+	forwardUser       = &feature{name: "forward", block: "forward: {X-User: sub}", providesUser: true}
+	quota             = &feature{name: "quota", block: "limits: [{requests: 2, per: month}]", often: true}
+	cache             = &feature{name: "cache", block: "cache: {ttl: 1h}", often: true}
+	setPath           = &feature{name: "plugin with set_path", block: "plugins: [{name: move}]", mayRespond: true}
+	globalAuth        = &feature{name: "globalAuth", needs: globalSession}
+	satisfyAnyFeature = &feature{name: "satisfy any", annotations: pairs("satisfy", "any")}
+	// The next three authentication methods deliberately share a credential with the backend or with other hosts.
 	forwardPassword = &feature{name: "basic with forwardPassword", needs: password,
 		block: "authenticate: [{basic: {secret: staff, forwardPassword: true}}]"}
 	forwardToken = &feature{name: "oidc with forwardTokens", needs: loginCookie,
@@ -147,7 +149,7 @@ var policyExtras = features{
 // ingressFeatures lists the features that an Ingress can get. The groups are access checks, rewrites, features that read or set request
 // headers, error pages, and all others.
 var ingressFeatures = features{
-	anyCheck, withCanary, foreignAuth,
+	satisfyAnyFeature, withCanary, foreignAuth,
 	{name: "allow-list", needs: officeAddress, annotations: pairs("allowlist-source-range", officeRanges)},
 	{name: "password", needs: password, annotations: pairs("auth-type", "basic", "auth-secret", "staff")},
 	{name: "auth-url", needs: routeSession, providesUser: true, often: true,

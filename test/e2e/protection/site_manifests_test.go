@@ -60,6 +60,8 @@ const neighbourGrant = `{apiVersion: gateway.networking.k8s.io/v1, kind: Referen
 
 // files returns the site's manifests by file name. The test calls it in each step, after it has edited the site. The fixtures never change,
 // so they are included only in the first step.
+//
+// A document's id identifies it from step to step. If an id disappears, the document's objects are deleted.
 func (s *site) files() map[string][]document {
 	var fixtures []document
 	for _, route := range s.siteRoutes {
@@ -85,23 +87,26 @@ func (s *site) files() map[string][]document {
 
 // generatedDocuments returns the randomly generated objects: the Gateway, the policies, the ReferenceGrants and the routes.
 func (s *site) generatedDocuments() (all []document) {
-	// A site may lack any of these policies. nonNil returns a slice of those arguments that are not nil.
+	// A site may lack any of these policies. nonNil returns a slice of those arguments that are not nil. otherHostLogin is a policy that no
+	// route references.
 	policies := nonNil(s.globalPolicy, s.gatewayPolicy, s.sharedPolicy, s.otherHostLogin)
 	if s.hasGateway {
 		all = append(all, document{id: "gateway", text: s.gatewayManifest()})
 	}
 	// The solver is the optional route for an ACME challenge. It is always an Ingress.
 	for i, route := range append(nonNil(s.solver), s.siteRoutes...) {
-		age := i + 1 // the position in the order of creation; 1 is the oldest
+		age := i + 1 // 1 is the oldest route, which wins any conflict
 		policies = append(policies, nonNil(route.ownPolicy)...)
 		if s.hasReferenceGrants && route != s.solver {
 			all = append(all, document{id: "grant for " + route.namespace, text: route.expandPlaceholders(neighbourGrant)})
 		}
-		// With a Gateway, the route is an HTTPRoute or a GRPCRoute. Otherwise it is an Ingress, possibly with a second Ingress as its canary.
+		// With a Gateway, the route is an HTTPRoute or a GRPCRoute. The id includes grpc, so that the old object is deleted when the kind
+		// changes.
 		if s.hasGateway && route != s.solver {
 			all = append(all, document{id: fmt.Sprint("route ", route.prefix, route.grpc), text: s.routeManifest(route)})
 			continue
 		}
+		// Without a Gateway, the route is an Ingress, possibly with a second Ingress as its canary.
 		name := ifElse(route == s.solver, "solver", "entrance") // the names of the Ingresses
 		ingressText := s.ingressManifest(route, name, route.backend, s.annotationsOf(route), age)
 		all = append(all, document{id: "ingress " + route.prefix, text: ingressText, age: age})
@@ -198,9 +203,9 @@ func (s *site) annotationsOf(route *siteRoute) map[string]string {
 	return all
 }
 
-// ingressManifest returns an Ingress that sends the route's path to the Service backend. age determines its creationTimestamp: the lower
-// the number, the older the Ingress.
-func (s *site) ingressManifest(route *siteRoute, name, backend string, annotations map[string]string, age int) string {
+// ingressManifest returns an Ingress that sends the route's path to the Service backend. creationOrder determines its creationTimestamp:
+// the lower the number, the older the Ingress.
+func (s *site) ingressManifest(route *siteRoute, name, backend string, annotations map[string]string, creationOrder int) string {
 	path := cmp.Or(route.prefix, "/")
 	pathType := ifElse(route == s.solver, "Exact", "Prefix")
 	// A feature such as a rewrite may need a regular expression as the path. It then provides the text that follows the route's prefix.
@@ -213,7 +218,7 @@ func (s *site) ingressManifest(route *siteRoute, name, backend string, annotatio
   annotations: {%s}},
   spec: {ingressClassName: headgate, rules: [{host: %s,
     http: {paths: [{path: %q, pathType: %s, backend: {service: {name: %s, port: {number: 80}}}}]}}]}}`,
-			name, s.creationTime(age), renderAnnotations(annotations), s.host(), path, pathType, backend))
+			name, s.creationTime(creationOrder), renderAnnotations(annotations), s.host(), path, pathType, backend))
 }
 
 // routeManifest returns the route as an HTTPRoute or a GRPCRoute with a single rule.

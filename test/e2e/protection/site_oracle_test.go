@@ -22,7 +22,7 @@ import (
 // a rewrite. It is an access check if its field needs names a required credential.
 type routeCheck struct {
 	*feature
-	// owner is the level that configures the check. The levels run in the order byConfiguration < byGateway < byRoute.
+	// owner is the level that configures the check: headgate.yaml, the Gateway or the route. A lower level runs first.
 	owner  owner
 	policy *policy // nil for an annotation, a filter of a rule, and globalAuth
 }
@@ -71,9 +71,8 @@ func (s *site) predictCall(c call, path string) routedCall {
 	c.path = path
 	predicted := routedCall{call: c, site: s, siteRoute: s.routeFor(path)}
 	checks := s.checksOf(predicted.siteRoute)
-	// anyCheck is the annotation "satisfy: any". It concerns only the checks that do not come from a policy: a request that passes one of them
-	// need not pass the others.
-	satisfied := predicted.features.has(anyCheck) &&
+	// "satisfy: any" concerns only the checks that do not come from a policy: a request that passes one of them need not pass the others.
+	satisfied := predicted.features.has(satisfyAnyFeature) &&
 		slices.ContainsFunc(checks, func(check routeCheck) bool { return check.policy == nil && c.has(check.needs) })
 	for _, check := range checks {
 		waived := satisfied && check.policy == nil
@@ -122,6 +121,7 @@ func (s *site) findViolations(c call, got outcome, seen tally) (findings []strin
 		seen[check.name+" refuses on a site"]++
 	}
 	if predicted.failClosedReason == "" && predicted.failed == nil {
+		// featuresOf returns the features of the route and of its policies, whereas predicted.features has only the route's own.
 		for _, f := range s.featuresOf(predicted.siteRoute) {
 			seen[f.name+" takes part"]++
 		}
@@ -144,7 +144,7 @@ func (c routedCall) verifyArrival(a arrival) string {
 // verifyNamespace checks that a request reaches only the namespace that owns its path, or a Service that this namespace may use.
 func (c routedCall) verifyNamespace(a arrival) string {
 	// An outer server is an authentication server that globalAuth or a policy calls. It may be in another namespace than the route. The server
-	// of globalAuth is in the namespace "common". A check that needs policySession calls the server in its policy's namespace.
+	// of globalAuth is in the namespace "common". A policy calls a server in its own namespace, and such a check needs policySession.
 	isOuterServer := a.role() == roleAuthServer && slices.ContainsFunc(c.site.checksOf(c.siteRoute), func(check routeCheck) bool {
 		isGlobalServer := check.feature == globalAuth && a.namespace() == "common"
 		isPolicyServer := check.needs == policySession && a.namespace() == check.policy.namespace
@@ -218,23 +218,24 @@ func (c routedCall) verifyIdentity(a arrival) string {
 	if place := a.find(forgedProxyUser); place != "" {
 		return fmt.Sprintf("forged proxy header: %s got the client's Remote-User in %s", a.service, place)
 	}
-	// Clients forge X-User. If a feature replaces that header with the authenticated user, no server may see the forged value. The exception
-	// is mayRead. If only the route provides X-User, and no policy does (forwardUser), then some authentication servers may still see the
-	// forged value: the server of the route's auth-url, and the servers of earlier levels.
-	all := c.site.featuresOf(c.siteRoute)
-	mayRead := false
-	if a.role() == roleAuthServer && !all.has(forwardUser) {
+	// Clients forge X-User. If a feature replaces that header with the authenticated user, no server may see the forged value.
+	routeAndPolicyFeatures := c.site.featuresOf(c.siteRoute)
+	// There is one exception, if only the route replaces X-User, and no policy does (forwardUser). The header is then still unchanged when the
+	// gateway calls the server of the route's auth-url, or an authentication server of an earlier level.
+	forgedUserAllowed := false
+	if a.role() == roleAuthServer && !routeAndPolicyFeatures.has(forwardUser) {
 		calledByAuthURL := strings.HasPrefix(a.target, "/one/") // the path in a route's auth-url
-		mayRead = calledByAuthURL || a.authCallOwner() < byRoute
+		forgedUserAllowed = calledByAuthURL || a.authCallOwner() < byRoute
 	}
-	if place := a.find(forgedUser); place != "" && all.any(providesUser) && !mayRead {
+	if place := a.find(forgedUser); place != "" && routeAndPolicyFeatures.any(providesUser) && !forgedUserAllowed {
 		return fmt.Sprintf("forged identity: %s got the client's X-User in %s", a.service, place)
 	}
 	if a.namespace() == c.namespace || c.site.hasReferenceGrants {
 		return ""
 	}
-	// The request has entered another namespace without a grant. If a route of that namespace gives the same Service an authenticated X-User,
-	// the Service trusts this header. It must then get neither the client's value nor a value that the calling route has set.
+	// The request has entered another namespace without a grant, through an ExternalName Service. A route of that namespace may give the same
+	// Service an authenticated X-User, so the Service trusts this header. It must then get neither the client's value (forgedUser) nor the
+	// value that the calling route has set (forgedByTenant).
 	user := strings.Join(a.header.Values("X-User"), ",")
 	for _, route := range c.site.siteRoutes {
 		leadsToService := !route.usesAlias() && route.service() == a.service && !route.features.has(redirectRule)

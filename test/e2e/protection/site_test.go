@@ -33,7 +33,8 @@ type site struct {
 	globalPolicy  *policy // the policy that headgate.yaml references, or nil
 	gatewayPolicy *policy // the policy that the Gateway references, or nil
 	sharedPolicy  *policy // a policy that any route may reference
-	// otherHostLogin is a domain-wide login that none of the routes uses, or nil. Clients have its cookie from another host.
+	// otherHostLogin is an OIDC login whose cookie is valid for the whole domain, or nil. No route of the site references it. It stands for a
+	// login on another host, whose cookie browsers also send to this site.
 	otherHostLogin *policy
 
 	reported  []string       // the kinds of violations that have already been reported
@@ -133,9 +134,9 @@ func (s *site) host() string { return "a." + s.domain }
 // randomizeRoute chooses a new hostname, protocol, backend, policies and features for a route.
 func (s *site) randomizeRoute(route *siteRoute) {
 	route.hostname = s.host()
-	// In Gateway API, an exact hostname beats a longer path. So if the route for /shop had a wildcard or no hostname, the route for "/" would
-	// take its requests. That cannot happen if the Gateway's delegation keeps the route for "/" out of /shop, so the hostname is varied only
-	// then. Delegation does not restrict the Gateway's own namespace, teamNamespaces[0].
+	// Vary the hostname only where that cannot change the routing. In Gateway API, an exact hostname beats a longer path. So if the route for
+	// /shop had a wildcard or no hostname, the route for "/" would take its requests. The Gateway's delegation prevents that, unless the route
+	// for "/" is in the Gateway's own namespace, teamNamespaces[0], which delegation does not restrict.
 	rootRouteIsRestricted := s.delegates && s.routeFor("/").namespace != s.teamNamespaces[0]
 	if rootRouteIsRestricted && route.prefix != "" {
 		route.hostname = pick(s.world, s.host(), s.host(), "*."+s.domain, "")

@@ -125,10 +125,11 @@ func newWorld(seed uint64, number int, source sourceKind) *world {
 		w.kinds = w.focus.appliesTo // the kinds of objects that support this filter
 	}
 	if seed >= policySeeds {
-		// Four consecutive worlds, one for each mix of kinds, share a block. After all blocks come some worlds in which the Gateway delegates
-		// only certain paths to the second namespace. Then the cycle repeats.
+		// The world's number selects its block. Worlds 0 to 3 get the first block, one world for each mix of kinds. Worlds 4 to 7 get the second,
+		// and so on.
 		blockIndex := (number / len(kindMixes)) % len(blocks)
 		w.usePolicy(&blocks[blockIndex])
+		// After all blocks come a few worlds (delegatingWorlds) whose Gateway lets the second namespace serve only certain paths.
 		nonDelegatingWorlds := len(kindMixes) * len(blocks)
 		positionInCycle := number % (nonDelegatingWorlds + delegatingWorlds)
 		if positionInCycle >= nonDelegatingWorlds {
@@ -142,6 +143,7 @@ func newWorld(seed uint64, number int, source sourceKind) *world {
 	}
 	// A world with HTTPRoutes also gets a Gateway, a ReferenceGrant in the second namespace, and one TLSRoute.
 	if slices.Contains(w.kinds, httpRoute) {
+		// The Gateway usually accepts routes from all namespaces. With delegation, it must, or the second namespace could serve nothing.
 		gw := &object{
 			kind: gateway, namespace: w.namespaces[0], name: "edge", hosts: []string{"*." + w.domain},
 			permissive: !w.oneIn(5) || w.delegated != nil, delegated: w.delegated,
@@ -346,7 +348,7 @@ func (w *world) withFilter(present []*filter, k kind, place func(*filter) bool) 
 //     mistake of the first group half of the time.
 func (w *world) addMistake(o *object) {
 	text := w.render(o)
-	acceptedByAPIServer := true
+	acceptedByAPIServer := true // selects the first group
 	if w.inFolder {
 		isRouteOrSecret := o.kind != grant && o.kind != edgePolicy && o.kind != gateway
 		acceptedByAPIServer = w.oneIn(2) && isRouteOrSecret

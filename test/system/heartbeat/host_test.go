@@ -56,7 +56,7 @@ type childConfig struct {
 type childMessage struct {
 	Host      string
 	Kind      string
-	Detector  heartbeat.ChannelName // the channel that has caused the event: the TCP session, UDP or Ethernet
+	Detector  heartbeat.ChannelName // the channel (also called a detector) that has caused the event: the TCP session, UDP or Ethernet
 	Restarted bool                  // the other host runs a new process
 	Reason    string                // a short explanation of the event
 	State     string                // the data that the other host has published

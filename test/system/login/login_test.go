@@ -152,7 +152,8 @@ func (l *lab) testCallbacks(t *testing.T) {
 	product.AwaitText(t, `the provider says "two?lines"`, func() string { return product.ErrorLogs(l.hosts[0].Dir) })
 	b.get(t, wikiURL+"/app", http.StatusUnauthorized, "Accept: */*") // none of these callbacks has created a session
 
-	// A path that starts with "//other.example.com" must not become a redirect to that site.
+	// A path that starts with "//other.example.com" must not become a redirect to that site. login fails the test unless the callback leads
+	// back to exactly this URL.
 	l.newBrowser(firstHostIP).login(t, shopURL+"//other.example.com/../admin", "staff")
 }
 
@@ -176,11 +177,11 @@ func (l *lab) testLoginsPerRoute(t *testing.T) {
 	assertContains(t, redirectTarget(t, b.get(t, shopURL+logoutPath, http.StatusSeeOther)).RawQuery,
 		"post_logout_redirect_uri="+url.QueryEscape(shopURL+"/bye"))
 
-	// The login must work over plain HTTP, although /x is the only path of wiki.example.com that is served without TLS.
+	// The login must also work over plain HTTP on a host that otherwise redirects to HTTPS. /x is the only path without that redirect.
 	b.login(t, "http://wiki.example.com/x", "staff")
 
-	// Here the policy belongs to a route for *.teams.example.com, while a.teams.example.com also has a route of its own. The login must
-	// succeed. The page then returns 403, because "guest" is not in the group "staff".
+	// The route for *.teams.example.com has /app and the policy. Another route has the exact name a.teams.example.com, but only the path
+	// /public. The login must still succeed. The page then returns 403, because "guest" is not in the group "staff".
 	b.login(t, "http://a.teams.example.com/app", "guest")
 	b.get(t, "http://a.teams.example.com/app", http.StatusForbidden)
 }
@@ -232,13 +233,13 @@ func (l *lab) testCopiedCookieIsInvalidAfterLogout(t *testing.T) {
 func (l *lab) testSessionEventsReachOtherHost(t *testing.T) {
 	headersWith := func(c *http.Cookie) []string { return []string{"Accept: */*", "Cookie: " + c.Name + "=" + c.Value} }
 	product.Eventually(t, func() error { // repeats the whole scenario if it fails, because a busy machine may lose a message between the hosts
-		// Log in with a token that expires after a second, and let the first host refresh it.
+		// Log in with a token that expires after a second, and let the first host refresh it. The new token lasts an hour.
 		l.configureProvider(t, `{"seconds": 1}`)
-		beforeRefresh := headersWith(sessionCookie(l.newBrowser(firstHostIP).login(t, wikiURL+"/app", "staff")))
-		before := l.configureProvider(t, `{"seconds": 3600}`)
+		oldCookieHeaders := headersWith(sessionCookie(l.newBrowser(firstHostIP).login(t, wikiURL+"/app", "staff")))
+		countersBefore := l.configureProvider(t, `{"seconds": 3600}`)
 		product.Until(t, "the session is refreshed", func() bool {
-			l.newBrowser(firstHostIP).get(t, wikiURL+"/app", http.StatusOK, beforeRefresh...)
-			return l.configureProvider(t, "{}").Refreshes > before.Refreshes
+			l.newBrowser(firstHostIP).get(t, wikiURL+"/app", http.StatusOK, oldCookieHeaders...)
+			return l.configureProvider(t, "{}").Refreshes > countersBefore.Refreshes
 		})
 		// The refresh cannot be observed on the second host without triggering one there. So use a logout as a marker: log a second session in
 		// and out on the first host, and wait until the second host rejects its cookie.
@@ -252,7 +253,7 @@ func (l *lab) testSessionEventsReachOtherHost(t *testing.T) {
 		// to the second host. That cookie must keep working until the second host replaces it.
 		for err == nil {
 			var got httpclient.Response
-			got, err = l.newBrowser(secondHostIP).send(http.MethodGet, wikiURL+"/app", "", beforeRefresh...)
+			got, err = l.newBrowser(secondHostIP).send(http.MethodGet, wikiURL+"/app", "", oldCookieHeaders...)
 			if err == nil && got.Status != http.StatusOK {
 				err = fmt.Errorf("the old cookie gets %d", got.Status)
 			} else if err == nil && len(got.Cookies()) > 0 {
@@ -261,7 +262,7 @@ func (l *lab) testSessionEventsReachOtherHost(t *testing.T) {
 			time.Sleep(100 * time.Millisecond) // limits the request rate while waiting for the refresh
 		}
 		// Reuses counts how often the provider has seen a refresh token for the second time.
-		if after := l.configureProvider(t, "{}"); err == nil && after.Reuses != before.Reuses {
+		if after := l.configureProvider(t, "{}"); err == nil && after.Reuses != countersBefore.Reuses {
 			err = errors.New("the second host has used the refresh token again")
 		}
 		return err

@@ -112,8 +112,9 @@ func (l *npmLab) startProvider(t *testing.T) []byte {
 	return ca
 }
 
-// newBrowser returns an HTTP client with an empty cookie jar, which sends the requests for all hostnames to the gateway.
-// The client does not follow redirects. Its get method takes a URL, the expected status and optional request headers.
+// newBrowser returns an HTTP client with an empty cookie jar. It sends the requests for all hostnames to the gateway, and reaches the
+// provider directly by its IP address. The client does not follow redirects. Its get method takes a URL, the expected status and optional
+// request headers.
 func (l *npmLab) newBrowser() browser { return newBrowser(l.gateway.HTTP, new(net.Dialer).DialContext) }
 
 // followRedirects follows redirects, and returns the page at which they end.
@@ -210,8 +211,8 @@ func TestWithOIDCProviderOfNPM(t *testing.T) {
 		b.get(t, page, http.StatusUnauthorized, fromScript)
 	})
 
-	// The provider never redirects a deleted user back to the gateway, so the recheck never completes. Requests from scripts are not
-	// redirected, and get 401 only a minute later. That part is tested in lua/spec/login.
+	// The provider never redirects a deleted user back to the gateway, so the recheck never completes, and the user gets no page. The user's
+	// scripts get 401 only a minute later, which lua/spec/login tests with a fake clock.
 	t.Run("a deleted user gets no page after a recheck", func(t *testing.T) {
 		t.Parallel()
 		b, page := l.newBrowser(), "http://plain.test/"

@@ -22,8 +22,8 @@ import (
 //
 // They use these helpers from peering_test.go:
 //   - attachHost creates a host, which is a speaker with its own subnet to the router. Host4, Host6, Router4 and Router6 are
-//     the addresses on that subnet. The callback edits both sides of the BGP session. h.peer is the host's configuration of the
-//     router, and neighbor is the router's configuration of the host. So h.peer.Address is an address of the router.
+//     the addresses on that subnet. Its callback edits both sides of the BGP session. h.peer says how the host connects to the
+//     router, so h.peer.Address is an address of the router. neighbor is the router's entry for that host.
 //   - h.start runs the speaker and announces the given addresses, such as vip4 (198.51.100.1) and vip6 (2001:db8:ffff::1).
 //   - h.awaitNextHops(t, address, hops...) waits until the router has exactly these next hops for the address. Without hops,
 //     it waits until the route is gone.
@@ -163,7 +163,7 @@ func TestAttributesAndManyAddresses(t *testing.T) {
 
 		// Announce 1,000 addresses, and then only two again.
 		var many []netip.Addr
-		// 500 addresses are IPv4, and 500 are IPv6.
+		// Count up from both VIPs, which gives 500 IPv4 and 500 IPv6 addresses.
 		for a, b := vip4, vip6; len(many) < 1000; a, b = a.Next(), b.Next() {
 			many = append(many, a, b)
 		}
@@ -276,6 +276,7 @@ func TestBFDFindsDeadHosts(t *testing.T) {
 		})
 		// A second routing daemon runs on the near host, and already listens on the BGP and BFD ports. The speaker must work anyway.
 		local := viplab.NewRouterIn(t, software, near.namespace)
+		// The neighbor does not exist. It only gives that daemon a BGP and a BFD session to configure.
 		local.Neighbors = []viplab.Neighbor{{Address: near.Host4.Next(), ASN: viplab.HostASN, BFD: true}}
 		local.Start(t)
 		router.Start(t)

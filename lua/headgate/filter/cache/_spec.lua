@@ -77,8 +77,8 @@ end)
 
 -- A query may carry a secret, in which case the response must not be shared. query.kind recognizes secrets by the parameter's name.
 describe("query", function()
-    -- Classify a URL. query.kind takes a pointer and a length. The buffer has a signature after the URL's end, so that the tests fail if
-    -- query.kind reads past that length.
+    -- Classify a URL. query.kind takes a pointer and a length. The buffer continues with the parameter "sig" after the URL's end. If
+    -- query.kind read past the length, it would find that signature, and the tests would fail.
     local function kind(url)
         local text = buffer.new():put(url, "&sig=beyond-the-end")
         return query.kind(text:ref(), #url)
@@ -170,6 +170,7 @@ describe("store", function()
                 keep = function() stored = true end, -- would make nginx store the response
             },
         })
+        -- `variant` identifies one of the cached versions of a URL, and `conf` is the route's cache policy.
         local request_state = { variant = "a", conf = { ttl = 60, stale = 0, staleIfError = 0 } }
         response_store.on_response(request_state, "MISS")
         return stored

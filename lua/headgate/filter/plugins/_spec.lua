@@ -15,9 +15,10 @@ local stores = require "spec.support.stores"
 local tasks = require "headgate.filter.plugins.tasks"
 local view = require "headgate.filter.plugins.view"
 
--- Plugins are user-written Lua functions, called hooks, that run in a sandbox. budget.run(is_loop_free, f, ...) calls f with the remaining
--- arguments, and stops it if it uses too much CPU. It counts the instructions with Lua's debug hook, which is unrelated to a plugin's
--- hooks. Code without loops needs no budget. These constants are the values for is_loop_free.
+-- A plugin consists of user-written Lua functions, such as `access`, which are called hooks and run in a sandbox.
+--
+-- budget.run(is_loop_free, f, ...) calls f with the remaining arguments, and stops it if it uses too much CPU. It counts the instructions
+-- with debug.sethook, called the "debug hook" here. Code without loops needs no budget. These constants are the values for is_loop_free.
 local MAY_LOOP, LOOP_FREE = false, true
 
 -- Compile a plugin under the file name p.lua. Return its hooks, or nil and an error.
@@ -139,8 +140,8 @@ describe("plugins", function()
     end)
 
     describe("on a route", function()
-        -- Send a request for /a/b through a plugin. The plugin's configuration is { name = "X-A" }, and it may call one URL, whose name
-        -- is "url".
+        -- Send a request for /a/b through a plugin. The plugin's configuration is { name = "X-A" }. It may call one URL,
+        -- http://h/base/?k=1, to which it refers as r:call("url").
         -- @tparam string|nil hook_source the body of the plugin's access hook; nil means that the plugin's code is missing
         -- @tparam table|nil entry settings of the plugin in its policy, such as { optional = true }
         -- @tparam table|nil options `var` sets nginx variables, and `requests` is the number of requests to send
@@ -154,8 +155,8 @@ describe("plugins", function()
             entry.policy = "n/p"
             entry.name = "p"
             entry.hooks = { "access" }
-            -- The daemon pushes a plugin's code and its configuration as separate objects. The entry's fields `code` and `use` hold their
-            -- names, which are the keys in options.objects below.
+            -- The daemon pushes a plugin's code and its configuration as two separate objects, and the entry refers to them by name. Here
+            -- their names are simply "code" and "use", the keys in options.objects below.
             entry.code = "code"
             entry.use = "use"
             options.objects = {
@@ -512,6 +513,7 @@ describe("tasks of plugins", function()
         }
         pdk.later = _G.ngx.timer.at
         return tasks.new(pdk, {
+            -- The title names the task in the log.
             prepare = function(entry) entry.title, entry.store = entry.policy, store end,
             -- The scheduler expects the compiled plugin in entry.loaded_code, and its configuration in entry.settings.
             load = function(entry)
@@ -527,7 +529,8 @@ describe("tasks of plugins", function()
     local function set_tasks(...)
         local names = {}
         for i, task in ipairs({ ... }) do
-            -- A task's JSON also serves as its name, so that a changed task has a new name.
+            -- The daemon pushes each task as a named object, and lists the names in "plugin-tasks". Here a task's JSON also serves as its
+            -- name, so that a changed task has a new name.
             names[i] = cjson.encode(task)
             objects[names[i]] = names[i]
         end
