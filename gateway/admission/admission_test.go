@@ -52,7 +52,7 @@ func (p *fakeProxy) TestSettings(_ context.Context, m *model.Model) (map[string]
 }
 
 // fixture is an in-memory cluster with an admission Validator. Tests name objects as "Kind namespace/name".
-// The World's methods Apply (from YAML), Spec (from the entries of a spec) and Put (from a Go value) store an object without admission.
+// Three methods of World store an object without admission: Apply takes YAML, Spec takes the lines of a spec, and Put takes a Go value.
 type fixture struct {
 	*composetest.World
 	t         *testing.T
@@ -122,8 +122,8 @@ func (f *fixture) review(name, manifest string) admission.Verdict {
 		*o.Metadata() = *change.Old.Metadata() // an update keeps the object's UID and age
 	}
 	state := admission.State{Objects: f.Snapshot, LiveBuild: f.Build()} // LiveBuild is what the daemon currently serves
-	// The Validator trusts TLS settings that are already served, because a real daemon serves only what nginx has accepted. This build has
-	// not asked nginx, so remove its TLS settings to make the Validator test them.
+	// The Validator does not test TLS settings that are already served, because a real daemon serves only what nginx has accepted. But
+	// f.Build() has never asked nginx. So remove the TLS settings from its result, and the Validator tests them all.
 	state.LiveBuild.Model.HostTLS = model.HostTLS{}
 	f.validator.Sync(f.t.Context(), state, composetest.Now())
 	return f.validator.Review(f.t.Context(), state, change, composetest.Now())
@@ -170,6 +170,7 @@ func TestNewIngresses(t *testing.T) {
 		{ingress("ssl-ciphers: BOGUS", "new.test", "/"), "refuse ConfigRejected"},
 		{ingress("", "shop.test", "/"), "refuse PathConflict"},
 		{ingress("", "shop.test", "/other")},
+		// A Prefix path must not contain the characters of a regular expression. The path of an ACME challenge is accepted as an Exact path.
 		{edited(`"/", pathType: ImplementationSpecific`, `"/a(.*)", pathType: Prefix`), "refuse InvalidPath"},
 		{edited(`"/", pathType: ImplementationSpecific`, `"/.well-known/acme-challenge/a_B-1", pathType: Exact`)},
 
@@ -231,7 +232,7 @@ func TestGatewayAPI(t *testing.T) {
 		"frontend: {default: {validation: {caCertificateRefs: [{group: '', kind: ConfigMap, name: later}]}}}}"),
 		"warn InvalidCertificateRef", "warn InvalidClientCertificateRef", "warn InvalidCACertificateRef", "warn NoValidCACertificate")
 
-	// A certificate that headgate has yet to order through ACME causes only a warning.
+	// With the ACME annotation, headgate orders the certificate for new.test itself. Until it has one, there is only a warning.
 	f.expect("Gateway shop/new", "metadata: {annotations: {headgate.io/acme: 'true'}}\n"+
 		strings.Replace(httpsGateway("us", "name: none", ""), "tls:", "hostname: new.test, tls:", 1), "warn CertificateNotIssued")
 
@@ -309,12 +310,13 @@ func TestACertificateInASecretOfTypeOpaque(t *testing.T) {
 // So both must be accepted while the Secret is missing or empty. A Secret with invalid content is still an error.
 func TestObjectsThatCertManagerNeedsAreAccepted(t *testing.T) {
 	f := newFixture(t)
-	// shop/asks requires client certificates from a Secret that does not exist yet. That also breaks HTTPS for the other Ingresses of its
-	// host, such as the challenge's Ingress, which therefore gets a HostConflict. It must be only a warning.
+	// shop/asks requires client certificates, and their CA is in a Secret that does not exist yet. That breaks HTTPS for all Ingresses of
+	// new.test. So cert-manager's Ingress for the challenge, shop/solver, gets a HostConflict, which must be only a warning.
 	f.Apply("Ingress shop/asks", ingress("auth-tls-secret: shop/later", "new.test", "/"))
 	f.expect("Ingress shop/solver", ingress("", "new.test", "/.well-known/acme-challenge/a"), "warn HostConflict")
 
 	const gateway = "spec: {gatewayClassName: us, listeners: [{name: a, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: web}]}}]}"
+	// An empty Secret causes only warnings. Once it holds an invalid certificate, the Gateway is refused.
 	f.Put("Secret shop/web", &snapshot.Secret{Type: "kubernetes.io/tls"})
 	f.expect("Gateway shop/new", gateway, "warn InvalidCertificate", "warn InvalidCertificate Secret shop/web")
 	f.Put("Secret shop/web", &snapshot.Secret{Type: "kubernetes.io/tls", Data: snapshot.SecretData{"tls.crt": []byte("nonsense")}})

@@ -29,8 +29,8 @@ type network struct {
 	messages int
 }
 
-// host is a Replicator together with fakes of its group.Channel and its Proxy. The fake proxy therefore sums the rate records that it
-// receives, but keeps the highest count of each quota.
+// host is a Replicator together with fakes of its group.Channel and its Proxy. Like the real proxy, the fake adds up the rate records that
+// it receives, and keeps the highest count of each quota.
 type host struct {
 	*Replicator
 	net         *network
@@ -94,10 +94,10 @@ func (h *host) Call(_ context.Context, to string, text []byte) (_ []byte, err er
 	return w.Body.Bytes(), nil
 }
 
-// recordUsage queues a record, as the proxy does when a client uses a limit. The record's timeLimit of 60,000 matters only for a rate
-// record, where it is the validity in milliseconds. In a quota record, it is the end of the quota's period, which the fake proxy ignores.
+// recordUsage queues a record, as the proxy does when a client uses a limit.
 func (h *host) recordUsage(k recordKind, key string, amount uint32) {
 	h.net.withLock(func() {
+		// For a rate record, timeLimit is how long it stays valid, here 60,000 ms. For a quota record, the fake proxy ignores it.
 		h.queue = (&record{kind: k, key: key, amount: amount, timeLimit: 60_000}).appendTo(h.queue)
 		if k == kindQuota {
 			h.localQuotas[key] = amount
@@ -133,12 +133,12 @@ func (h *host) PutRecords(_ context.Context, records []byte, _ int) error {
 }
 
 // ListRecords implements Proxy. Another host calls it to catch up on quotas that it has missed. It returns one page of this host's quotas,
-// starting after the key in cursor. The page ends 100 bytes before a message would be full. next is the cursor for the following page.
+// starting after the key in cursor. next is the cursor for the following page.
 func (h *host) ListRecords(_ context.Context, cursor string, _ []string) (records []byte, origin, next string, _ error) {
 	h.net.withLock(func() {
 		for _, key := range slices.Sorted(maps.Keys(h.localQuotas)) {
-			if key > cursor && len(records) < group.MaxBodyBytes-100 {
-				quota := &record{kind: kindQuota, key: key, amount: h.localQuotas[key], timeLimit: 1} // The fake proxy ignores the end of the period.
+			if key > cursor && len(records) < group.MaxBodyBytes-100 { // 100 bytes leave room for the record that is added next
+				quota := &record{kind: kindQuota, key: key, amount: h.localQuotas[key], timeLimit: 1} // the fake proxy ignores timeLimit
 				records = quota.appendTo(records)
 				next = key
 			}
@@ -147,8 +147,8 @@ func (h *host) ListRecords(_ context.Context, cursor string, _ []string) (record
 	return records, h.name, next, nil
 }
 
-// Each of 16 hosts counts 50 requests over 5 seconds. Every host must learn of all requests of the other 15, while it sends only about
-// 33 messages a second. An idle group must send nothing.
+// Each of 16 hosts counts 50 requests over 5 seconds. Every host must learn of all requests of the other 15. An idle group must send
+// nothing.
 func TestMessageRateIsBoundedWithSixteenHosts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const hostCount, requestsPerHost, seconds = 16, 50, 5
@@ -163,6 +163,7 @@ func TestMessageRateIsBoundedWithSixteenHosts(t *testing.T) {
 			}
 			messages += n.advance(time.Second / 10)
 		}
+		// A host sends one message every 30 ms, which is 33.3 a second.
 		if perHost := messages / hostCount / seconds; perHost > 34 {
 			t.Errorf("a host sends %d messages a second", perHost)
 		}
@@ -175,8 +176,8 @@ func TestMessageRateIsBoundedWithSixteenHosts(t *testing.T) {
 	})
 }
 
-// A round is the time between two messages to the same host. The first count must arrive within one round, because until then a client can
-// use its whole burst on every host.
+// The first count of an idle host must reach the other host within shortestRound (200 ms), the minimum time between two messages to one
+// host. Until then, a client can use its whole burst on every host.
 func TestTheFirstCountOfAnIdleHostArrivesWithinARound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(t, 2)

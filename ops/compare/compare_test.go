@@ -31,11 +31,11 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// `headgate compare` sends the same requests to an old and a new gateway, and reports how their responses differ. Each request goes to the
-// old gateway at least twice. Anything that varies between those responses, such as a random token, does not count as a difference.
-//
-// The pods behind a gateway may also respond differently from each other. So if the gateways seem to differ, the request is sent to both
-// again, and a response that both gateways can give is no difference either.
+// `headgate compare` sends the same requests to an old and a new gateway, and reports how their responses differ. It filters out two kinds
+// of noise:
+//   - Each request goes to the old gateway twice. Whatever varies between those responses, such as a random token, is ignored.
+//   - Pods behind one gateway may respond differently. So if the gateways seem to differ, both get the request again. A response
+//     that both gateways can give is no difference.
 
 var update = flag.Bool("update", false, "rewrite the golden files")
 
@@ -127,7 +127,8 @@ func get(scheme, target string) request {
 	return request{method: "GET", scheme: scheme, host: "shop.test", target: target}
 }
 
-// Each case has the old gateway's handler, the new gateway's handler, and the expected differences, or "" for none.
+// Each case has the old gateway's handler, the new gateway's handler, and the expected differences, or "" for none. If the statuses differ,
+// nothing else is reported.
 func TestReportedDifferences(t *testing.T) {
 	const nginx404 = "<html>\r\n<head><title>404 Not Found</title></head>\r\n<body>\r\n<center><h1>404 Not Found</h1></center>\r\n" +
 		"<hr><center>nginx</center>\r\n</body>\r\n</html>\r\n"
@@ -149,12 +150,13 @@ func TestReportedDifferences(t *testing.T) {
 		"the old gateway's pods differ": {roundRobin(bodyA, bodyA, bodyB), bodyB, ""},
 		"the new gateway's pods differ": {bodyA, roundRobin(bodyB, bodyA), ""},
 		// The error pages that nginx, Traefik ("404 page not found") and headgate ("404 Not Found") generate themselves count as equal.
-		"built-in pages":               {reply(404, nginx404), reply(404, "404 page not found\n"), ""},
-		"headgate's page":              {reply(404, nginx404), reply(404, "404 Not Found\n"), ""},
+		"built-in pages":  {reply(404, nginx404), reply(404, "404 page not found\n"), ""},
+		"headgate's page": {reply(404, nginx404), reply(404, "404 Not Found\n"), ""},
+		// Traefik adds the header nosniff to its own error page. Losing that header counts only if a backend has sent it.
 		"the header of Traefik's page": {reply(404, "404 page not found\n", nosniff), reply(404, "404 Not Found\n"), ""},
 		"nosniff from a backend":       {withHeaders(nosniff), ok, "header X-Content-Type-Options"},
 		"the challenge on a page":      {reply(401, "", "WWW-Authenticate: Basic"), reply(401, ""), "header Www-Authenticate"},
-		"HSTS over http":               {withHeaders("Strict-Transport-Security: max-age=1"), ok, ""},
+		"HSTS over http":               {withHeaders("Strict-Transport-Security: max-age=1"), ok, ""}, // clients ignore it without TLS
 		"a redirect without a path":    {redirectTo("https://shop.test/"), redirectTo("https://shop.test"), ""},
 		"the page of an application":   {reply(404, "<html><p>No such article</p></html>"), reply(404, nginx404), "body"},
 		"headers": {
@@ -216,8 +218,8 @@ func TestHSTSCountsOnlyWithACertificateForTheHost(t *testing.T) {
 	}
 }
 
-// Neither a redirect, HTTP_PROXY nor a path that looks like a host may reach a third server. Targets must arrive unchanged and without
-// stored cookies: twice at the old gateway, and once at the new one.
+// Only the two gateways may get requests. Neither a redirect, nor HTTP_PROXY, nor a path that looks like a host may lead to a third server.
+// Each request target must arrive unchanged, and without the cookies of earlier responses.
 func TestOnlyTheTwoAddressesGetRequests(t *testing.T) {
 	third := startGateway(t, func(http.ResponseWriter, *http.Request) { t.Error("a third server got a request") })
 	elsewhere := fmt.Sprintf("127.0.0.1:%d", third.HTTP)
@@ -237,7 +239,7 @@ func TestOnlyTheTwoAddressesGetRequests(t *testing.T) {
 	var requests []request
 	for _, target := range targets {
 		requests = append(requests, get(schemeHTTP, target))
-		want["old shop.test"+target], want["new shop.test"+target] = 2, 1
+		want["old shop.test"+target], want["new shop.test"+target] = 2, 1 // the old gateway is always asked twice
 	}
 	runComparison(t, testOptions(startGateway(t, record("old")), startGateway(t, record("new"))), requests...)
 	mu.Lock()
@@ -249,8 +251,9 @@ func TestOnlyTheTwoAddressesGetRequests(t *testing.T) {
 
 // Every secret value contains the word SECRET, and the gateways echo them in many places. The word must not appear in the report.
 func TestNoSecretIsReported(t *testing.T) {
-	// leak returns a handler that puts the request's secrets, and secrets of its own, into all parts of a redirect URL, into headers and into
-	// cookies. side is the gateway's name. The values include it, so that they differ between the gateways and the report has to mention them.
+	// leak returns a handler that puts secrets into all parts of a redirect URL, into headers and into cookies. Some secrets come from the
+	// request, and some are its own. side, the gateway's name, is mixed into the values. So they differ between the two gateways, and the
+	// report has to mention them.
 	leak := func(side string) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) {
 			serverSecret := "SECRET" + side + "own"
@@ -365,7 +368,7 @@ func TestTheRateIsBoundedAndAnInterruptionEndsTheRun(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second+time.Millisecond)
 		defer cancel()
 		requests := slices.Repeat([]request{get(schemeHTTP, "/")}, 1000)
-		report := summarize(requests, r.compareAll(ctx, requests), nil)
+		report := summarize(requests, r.compareAll(ctx, requests), nil) // nil: ignore no differences
 		if sent := fakeNetwork.requests.Load(); sent != 20*10 {
 			t.Errorf("sent %d requests, want 20 per second for 10 s", sent)
 		}

@@ -69,8 +69,9 @@ func newTestPlan(p Plan, text string) *Plan {
 	return &p
 }
 
-// describePlan returns one line for each planned HTTPS request, followed by the plan's notes. A line has the method, the host and
-// path, the X-Beta header if any, and the source object, for example "GET shop.test/cart Ingress shop/web".
+// describePlan returns one line for each planned HTTPS request, followed by the plan's notes. A line has the method, the host and path, and
+// the object from which the request was derived, for example "GET shop.test/cart Ingress shop/web". If the request has the header X-Beta,
+// its value comes before the object.
 func describePlan(p *Plan) (lines []string) {
 	for _, r := range p.requests {
 		if r.scheme == schemeHTTPS {
@@ -81,13 +82,10 @@ func describePlan(p *Plan) (lines []string) {
 	return append(lines, p.Notes()...)
 }
 
-// TestFromObjects checks which requests are derived from the manifests when the plan is limited to certain classes, hosts or methods. The
-// class "-" selects Ingresses without a class.
-//
-// A plan requests each path of each host, one path below each prefix, and the root of each host. For a regular expression, it requests
-// sample paths such as /v1/x. The word "headgate-compare" fills wildcards, and a rule without a host gets the host
-// headgate-compare.invalid. www.shop.test comes from the annotation from-to-www-redirect, and spare.test from spec.tls.
+// TestFromObjects checks which requests are derived from the manifests when the plan is limited to certain classes, hosts or methods. A
+// plan requests each path of each host, one path below each prefix, and the root of each host.
 func TestFromObjects(t *testing.T) {
+	// These notes tell the user which requests the plan leaves out.
 	const (
 		postSkippedNote      = "HTTPRoute blog/posts: its matches for POST are not asked; --methods allows them"
 		classlessSkippedNote = "Ingresses that are not asked without --class=-: 1"
@@ -97,10 +95,13 @@ func TestFromObjects(t *testing.T) {
 		plan Plan
 		want []string
 	}{
+		// www.shop.test comes from the annotation from-to-www-redirect, and spare.test from spec.tls.
 		"by class": {Plan{Classes: []string{"nginx"}}, []string{
 			"GET shop.test/cart Ingress shop/web", "GET www.shop.test/cart Ingress shop/web", "GET spare.test/ Ingress shop/web",
 			"GET shop.test/ Ingress shop/web", "GET www.shop.test/ Ingress shop/web", classlessSkippedNote,
 		}},
+		// The class "-" selects the Ingress without a class. The word "headgate-compare" fills the wildcard of *.api.test, and the rule without a
+		// host gets the host headgate-compare.invalid. Paths such as /v1/x are samples of the regular expression.
 		"wildcards and regular expressions": {Plan{Classes: []string{"-"}}, []string{
 			"GET headgate-compare.api.test/v1/ Ingress shop/api", "GET headgate-compare.api.test/v1/x Ingress shop/api",
 			"GET headgate-compare.api.test/v1 Ingress shop/api",
@@ -111,6 +112,7 @@ func TestFromObjects(t *testing.T) {
 			"HEAD eu.api.test/v1/ Ingress shop/api", "HEAD eu.api.test/v1/x Ingress shop/api", "HEAD eu.api.test/v1 Ingress shop/api",
 			"HEAD eu.api.test/ Ingress shop/api",
 		}},
+		// The request has the query parameter and the header (X-Beta: yes) that the route's first match requires.
 		"a route": {
 			Plan{Classes: []string{"envoy"}},
 			[]string{
@@ -144,6 +146,7 @@ func TestFromLog(t *testing.T) {
 		log  string
 		want []string
 	}{
+		// The upstream "shop-web-http" is the port http of the Service shop/web, so the request belongs to the hosts of the Ingress web.
 		"ingress-nginx": {
 			Plan{}, "[pod/controller-1/controller] " + logLine("GET /cart?id=1", " 80 0.002 [shop-web-http] [] 10.244.0.5:80 5 0.002 200 ab12"),
 			[]string{"GET shop.test/cart?id=1 Ingress shop/web", "GET www.shop.test/cart?id=1 Ingress shop/web"},
@@ -174,7 +177,7 @@ func TestFromLog(t *testing.T) {
 			shopOnly, logLine("GET /?a=1", "") + logLine("GET /?a=2", "") + logLine("GET /?b=1", ""),
 			[]string{"GET shop.test/?a=1", "GET shop.test/?b=1"},
 		},
-		// The first line uses up the limit of 2, because it is planned for both HTTP and HTTPS.
+		// MaxFromLog counts requests, not lines. The first line uses up both, because it is planned once for HTTP and once for HTTPS.
 		"more than --max-requests": {
 			Plan{Hosts: shopOnly.Hosts, MaxFromLog: 2}, logLine("GET /a", "") + logLine("GET /b", ""),
 			[]string{"GET shop.test/a", "log: lines left out because of --max-requests: 1"},

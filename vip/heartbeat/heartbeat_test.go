@@ -24,13 +24,10 @@ func secret(letter string) []byte { return []byte(strings.Repeat(letter, 32)) }
 
 // runningDetector is a Detector that runs on the loopback interface, with its log. A Detector watches other hosts (members) through
 // heartbeats on two channels: a TCP session and UDP. It reaches one of these verdicts about each member:
-//   - Up, once the member has echoed the nonce of a challenge packet. A heartbeat alone is not enough, because it could be a replay.
-//   - Silent, after Config.Misses intervals without a packet.
-//   - Crashed, if the TCP session closes and a new connection (a "redial") is refused. Tests of crashes set Misses to 50, so that the
-//     member does not become Silent first.
-//   - Left, if the member has shut down in an orderly way.
-//
-// Status() has one entry for each member. In that entry, Channels[0] describes the TCP session, and Channels[1] describes UDP.
+//   - Up: the member has proved that it is alive, by echoing the nonce of a challenge packet.
+//   - Silent: no packet has arrived for Config.Misses intervals.
+//   - Crashed: the TCP session has closed, and a new connection (a "redial") is refused.
+//   - Left: the member has shut down in an orderly way.
 type runningDetector struct {
 	*Detector
 	stop func()
@@ -140,7 +137,8 @@ func TestHostsConnectAndExchangeState(t *testing.T) {
 					}
 				}
 			}
-			netns.Eventually(t, waitTimeout, "every detector of every peer is heard", func() bool { // a hears b and c on both channels
+			// Host a must receive heartbeats from both b and c, on both channels. Status() has one entry for each member.
+			netns.Eventually(t, waitTimeout, "every detector of every peer is heard", func() bool {
 				for _, memberStatus := range a.Status() {
 					for _, channelStatus := range memberStatus.Channels {
 						if channelStatus.Heartbeats < 2 {
@@ -250,7 +248,8 @@ func TestKeyMismatchIsReportedOnBothSides(t *testing.T) {
 		if got := c.receiver.Status()[0]; got.VerdictName != "unknown" {
 			t.Errorf("%s is %s, although it uses another key", c.member, got.VerdictName)
 		}
-		// Each of the two channels logs a sender only once for each reason, however many packets it rejects.
+		// However many packets are rejected, a sender is logged only once for each channel and reason. The test allows two reasons on each of the
+		// two channels.
 		if lines := strings.Count(c.receiver.log.String(), "packet rejected"); lines < 1 || lines > 4 {
 			t.Errorf("%d log lines, want one per channel and reason:\n%s", lines, c.receiver.log)
 		}
@@ -267,6 +266,7 @@ func TestKeysRotateWithoutAGap(t *testing.T) {
 	b := startDetector(t, Config{Host: "b", Interval: 20 * time.Millisecond, Misses: 20})
 	connectAll(t, a, b)
 	old, fresh := secret("k"), secret("n")
+	// heartbeatCount returns how many heartbeats d has received from the other host on the TCP session, which is Channels[0].
 	heartbeatCount := func(d *runningDetector) uint64 { return d.Status()[0].Channels[0].Heartbeats }
 	for _, keys := range [][][]byte{{old, fresh}, {fresh, old}, {fresh}} {
 		for _, d := range []*runningDetector{a, b} {
@@ -358,9 +358,10 @@ func (m *fakeMember) writeFrames(conn net.Conn, packets ...[]byte) {
 	}
 }
 
-// acceptSession accepts the detector's TCP connection, and performs the handshake in which both sides challenge each other. The side that
-// accepts sends the first challenge, which is called the greeting. acceptSession waits for the detector's response to that greeting, and
-// then responds to the detector's own challenge.
+// acceptSession accepts the detector's TCP connection, and performs the handshake:
+//  1. The fake member sends a challenge. This first packet is called the greeting.
+//  2. The detector responds to it, and sends its own challenge.
+//  3. The fake member responds to that challenge.
 func (m *fakeMember) acceptSession() net.Conn {
 	m.t.Helper()
 	conn, err := m.listener.Accept()
@@ -394,6 +395,7 @@ func (m *fakeMember) acceptSession() net.Conn {
 }
 
 func TestClosedSessionAndRefusedRedialIsACrash(t *testing.T) {
+	// With 50 misses, the member does not become Silent before the crash is detected.
 	a := startDetector(t, Config{Host: "a", Interval: 100 * time.Millisecond, Misses: 50})
 	fake := newFakeMember(t, "w", 7)
 	if err := a.SetMembers([]Member{fake.member()}); err != nil {
@@ -541,7 +543,7 @@ func TestForgedAndReplayedPacketsAreCountedAndRejected(t *testing.T) {
 			return s.Reason == errForged.Error() && s.ClaimedHost == "w"
 		})
 	})
-	udpStatus := func() DetectorStatus { return a.Status()[0].Channels[1] }
+	udpStatus := func() DetectorStatus { return a.Status()[0].Channels[1] } // the UDP channel of the only member
 	before := udpStatus()
 	fake.sendUDP(a, recorded)
 	netns.Eventually(t, waitTimeout, "the replay is counted", func() bool { return udpStatus().StalePackets == before.StalePackets+1 })

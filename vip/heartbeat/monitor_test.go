@@ -14,18 +14,9 @@ import (
 
 // monitorFixture drives a monitor with a fake clock, and simulates the packets of two other hosts (members), alpha and beta.
 //
-// The monitor decides whether members are alive. It receives heartbeats on three channels: the TCP session, UDP and an Ethernet link. Some
-// test names call a channel a detector. With the settings here, a member is "quiet" after 200 ms without a packet on any channel, and
-// "silent" (dead) after 300 ms.
-//
-// A heartbeat could be a replay, so it cannot bring a member up. To come "up", a member must echo the nonce of a challenge, either over UDP
-// or in the handshake of a TCP session. An incarnation is the ID of a member's process.
-//
-// The monitor reports its findings as events. Besides "up", "quiet", "silent" and "crashed", the tests expect these events:
-//   - "lost" and "regained": a single channel has received nothing from a live member for ten intervals, or receives again.
-//   - "left": the member has announced its shutdown with a farewell packet.
-//   - "state": the member's heartbeats carry a new payload.
-//   - "clash": two processes use the same host name.
+// The monitor decides whether members are alive, and reports its findings as events. It receives heartbeats on three channels: the TCP
+// session, UDP and an Ethernet link. With the settings here, a member is "quiet" after 200 ms without a packet on any channel. That is only
+// a warning. After 300 ms, it is "silent", which means dead.
 type monitorFixture struct {
 	t *testing.T
 	*monitor
@@ -35,7 +26,7 @@ type monitorFixture struct {
 
 const step = 25 * time.Millisecond // a quarter of the heartbeat interval of 100 ms
 
-// secondIncarnation identifies another process of a member, for example after a restart.
+// secondIncarnation is the incarnation of a member that has restarted. An incarnation is the ID of a member's process.
 const secondIncarnation = 99
 
 // These are the positions of the members in the result of status(), and the position of UDP in a member's list of Channels.
@@ -47,6 +38,7 @@ const (
 
 func newMonitorFixture(t *testing.T) *monitorFixture {
 	start := time.Unix(1000, 0)
+	// Heartbeats are due every 100 ms, and a member may miss three.
 	m := newMonitor(monitorConfig{self: "self", incarnation: 1, interval: 4 * step, misses: 3, crashConfirmTimeout: 5 * time.Millisecond},
 		start)
 	m.channels = append(m.channels, linkChannelName("eth0"))
@@ -79,8 +71,8 @@ func (f *monitorFixture) sendFrom(host string, via ChannelName, k kind) {
 // incarnationOf derives a fixed incarnation from the first letter of the host's name.
 func (f *monitorFixture) incarnationOf(host string) uint64 { return uint64(host[0]) }
 
-// respond makes the host respond to the challenges that the monitor has queued for it, and then empties the queue. incarnation says which
-// process of the host responds.
+// respond makes the host respond to the challenges that the monitor has queued for it, and then empties the queue. A challenge is a packet
+// with a nonce, which the member must echo to prove that it is alive. incarnation says which process of the host responds.
 func (f *monitorFixture) respond(host string, incarnation uint64) {
 	for _, challenge := range f.challenges {
 		if challenge.host == host {
@@ -124,7 +116,7 @@ func (f *monitorFixture) wantEvents(situation, events string) {
 	}
 }
 
-// connect completes a handshake with each host, and discards the resulting events.
+// connect brings each host up, and discards the resulting events. It completes the handshake of a TCP session, which includes a challenge.
 func (f *monitorFixture) connect(hosts ...string) {
 	for _, h := range hosts {
 		f.handleHandshake(f.now, h, f.incarnationOf(h))
@@ -134,6 +126,8 @@ func (f *monitorFixture) connect(hosts ...string) {
 
 func allChannels() []ChannelName { return []ChannelName{Session, UDP, linkChannelName("eth0")} }
 
+// A heartbeat could be a replay, so it cannot bring a member up. Until the member responds to a challenge, its heartbeats are only counted,
+// as Unproven.
 func TestMemberIsUpOnlyAfterRespondingToAChallenge(t *testing.T) {
 	f := newMonitorFixture(t)
 	f.advance(time.Second, allChannels(), "alpha")
@@ -145,6 +139,7 @@ func TestMemberIsUpOnlyAfterRespondingToAChallenge(t *testing.T) {
 	f.wantEvents("after the response", "alpha up")
 }
 
+// A member stays alive for as long as one channel (a "detector") receives its heartbeats.
 func TestMemberIsSilentOnlyIfAllDetectorsTimeOut(t *testing.T) {
 	f := newMonitorFixture(t)
 	f.connect("alpha", "beta")
@@ -152,9 +147,10 @@ func TestMemberIsSilentOnlyIfAllDetectorsTimeOut(t *testing.T) {
 	f.wantEvents("both heard", "")
 	// From here on, beta sends nothing, and alpha sends only on the Ethernet link.
 	f.advance(300*time.Millisecond, []ChannelName{linkChannelName("eth0")}, "alpha")
-	f.wantEvents("beta quiet for three intervals", "beta quiet")
+	f.wantEvents("beta quiet for three intervals", "beta quiet") // at exactly 300 ms, the timeout is not exceeded yet
 	f.advance(step, []ChannelName{linkChannelName("eth0")}, "alpha")
 	f.wantEvents("beta quiet for longer", "beta silent")
+	// A single channel is "lost" after ten intervals without a packet from a live member, and "regained" with the next packet.
 	f.advance(time.Second, []ChannelName{linkChannelName("eth0")}, "alpha")
 	f.wantEvents("alpha heard on the link alone", "alpha lost session, alpha lost udp")
 	f.advance(step, allChannels(), "alpha")
@@ -219,6 +215,7 @@ func TestExtraTicksAreRequestedOnlyForOverdueMembers(t *testing.T) {
 	if took := f.now.Sub(heard); took > f.memberTimeout()+time.Millisecond {
 		t.Errorf("silent after %v, want %v", took, f.memberTimeout())
 	}
+	// The monitor has challenged alpha for one interval, from "quiet" at 200 ms to "silent" at 300 ms.
 	if len(f.challenges) != challengesPerInterval {
 		t.Errorf("%d challenges were sent, want %d", len(f.challenges), challengesPerInterval)
 	}
@@ -252,6 +249,7 @@ func TestOwnStallIsNotMistakenForSilence(t *testing.T) {
 	}
 }
 
+// A channel (a "detector") counts as lost even if it has never received a packet.
 func TestDetectorThatNeverReceivesIsReportedLost(t *testing.T) {
 	f := newMonitorFixture(t)
 	f.connect("alpha")
@@ -296,7 +294,7 @@ func TestInvalidChallengeResponsesAreIgnored(t *testing.T) {
 			p.incarnation++
 		},
 		"an older challenge": func(f *monitorFixture, p *packet) {
-			f.members["beta"].nonceCreated = time.Time{} // makes the next challenge use a new nonce
+			f.members["beta"].nonceCreated = time.Time{} // makes the next challenge use a new nonce, so p responds to an outdated one
 			f.challenge(f.now, f.members["beta"])
 		},
 	} {
@@ -405,6 +403,7 @@ func TestCrashDeadlineIsExtendedAfterOwnStall(t *testing.T) {
 func TestReplaysAndOldPacketsChangeNothing(t *testing.T) {
 	f := newMonitorFixture(t)
 	f.connect("beta")
+	// A heartbeat carries a payload, the member's state. A new payload causes the event "state".
 	newest := packet{kind: kindHeartbeat, from: "beta", incarnation: f.incarnationOf("beta"), sequence: 10, state: []byte("ten")}
 	f.handlePacket(f.now, UDP, newest)
 	f.wantEvents("a new state", "beta state")
@@ -414,7 +413,8 @@ func TestReplaysAndOldPacketsChangeNothing(t *testing.T) {
 	for _, p := range []packet{newest, old} {
 		f.handlePacket(f.now.Add(time.Second), UDP, p)
 	}
-	f.handlePacket(f.now, Session, old) // new on the TCP session, but its state is older than the one that UDP has brought
+	// Each channel tracks its own sequence numbers, so the old packet is no duplicate on the TCP session. Its state must be ignored anyway.
+	f.handlePacket(f.now, Session, old)
 	f.wantEvents("a duplicate, a reordered packet, a slower channel", "")
 	udp := f.status()[betaStatusIndex].Channels[udpChannelIndex]
 	if udp.StalePackets != 2 {
@@ -440,7 +440,7 @@ func TestReplaysAndOldPacketsChangeNothing(t *testing.T) {
 func TestAnnouncedShutdownIsNotACrash(t *testing.T) {
 	f := newMonitorFixture(t)
 	f.connect("beta")
-	f.sendFrom("beta", UDP, kindFarewell)
+	f.sendFrom("beta", UDP, kindFarewell) // announces the shutdown, which causes the event "left"
 	f.crash("beta")
 	f.now = f.now.Add(time.Second)
 	f.tick(f.now)
@@ -458,8 +458,8 @@ func TestDuplicateHostNameIsReported(t *testing.T) {
 	f.handleHandshake(f.now, "beta", f.incarnationOf("beta"))
 	f.wantEvents("the clash is reported only once", "")
 
-	// Another process uses this host's own name. Its heartbeat makes the monitor send a challenge, whose nonce is kept in duplicateSelf. Only
-	// a response to that challenge counts as a clash.
+	// Another process uses this host's own name. Its heartbeat could be a replay, so the monitor only sends a challenge. A response with the
+	// nonce of that challenge, f.duplicateSelf.nonce, proves the clash.
 	recorded := packet{kind: kindHeartbeat, from: "self", incarnation: 2, sequence: 5}
 	f.handleOwnName(f.now, recorded)
 	f.wantEvents("this host's name in a heartbeat, which may be a replay", "")

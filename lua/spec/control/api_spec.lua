@@ -43,8 +43,9 @@ describe("push headers", function()
     end
 end)
 
--- push_lock.new takes a shared dict and a clock. On failure, lock:take returns nil, a reason, and the pusher that holds the lock. The
--- reason is "busy" if another pusher holds the lock, and "base" if the previous part of the push has not arrived.
+-- push_lock.new takes a shared dict and a clock. On failure, lock:take returns nil, a reason, and the pusher that holds the lock:
+--   "busy": another pusher holds the lock.
+--   "base": the part has nothing to build on, because the previous part of the same push has not arrived.
 describe("push lock", function()
     local function push(pusher, revision, part)
         return { pusher = pusher, revision = revision, part = part }
@@ -69,7 +70,7 @@ describe("push lock", function()
         clock = 10.9
         assert.same({ nil, "busy", "a" }, { lock:take(push("b", 5, 1)) })
         clock = 11
-        assert.same({ nil, "base" }, { lock:take(push("a", 5, 2)) })
+        assert.same({ nil, "base" }, { lock:take(push("a", 5, 2)) }) -- part 1 is forgotten, and nobody holds the lock
         assert.is_true(lock:take(push("b", 5, 1)))
         assert.is_true(lock:take(push("b", 5, 2)))
     end)
@@ -83,16 +84,16 @@ end)
 describe("a control call", function()
     --- Call the API in a fake worker, and return the decoded response. The options are:
     --   method, uri: the request; the default is GET /v1/state
-    --   reports: the workers that have reported at time 0; maps each PID to the generation (version) of nginx.conf that the worker runs
+    --   reports: the workers that have reported at time 0. { [7] = "g1" } is the worker with PID 7, running generation "g1" of nginx.conf.
     --   retired: true if a reload has replaced the worker that handles the call
     --   meta: the shared dict with the metadata, if the test needs its own
-    --   meta_boot: the ID of the newest configuration dict, which `meta` stores under "boot". The worker's own dict has the ID "b",
-    --     so any other ID means that a reload has replaced that dict.
+    --   meta_boot: any value but "b" simulates that a reload has replaced the worker's configuration dict
     --   gone: the PID of a worker that has exited
     --   has_proc: true if /proc confirms which workers are alive. Without it, a worker is only assumed to be alive.
     --   now: the current time in seconds
     local function call_api(options)
         local dict, meta = fixture.dict(), options.meta or fixture.dict()
+        -- Each configuration dict stores its own ID under "boot". The metadata dict stores the ID of the newest one.
         dict:safe_set("boot", "b")
         meta:safe_set("boot", options.meta_boot or "b")
         -- Each worker stores a report about itself in the metadata dict, under the key "w/<PID>".
@@ -111,7 +112,7 @@ describe("a control call", function()
             return keys
         end
         local function is_worker_alive(pid)
-            local is_certain = options.has_proc -- whether /proc has confirmed the first result
+            local is_certain = options.has_proc
             return pid ~= options.gone, is_certain
         end
         local response = {}
@@ -155,8 +156,8 @@ describe("a control call", function()
     it("tells which workers take no more connections", function()
         local meta, is_shutting_down = fixture.dict(), false
         meta:safe_set("boot", "b")
-        -- A worker's `leaving` callback tells whether it is shutting down. Worker 7 has one, which returns true at the latest when the
-        -- worker writes its second report. Worker 8 has no callback, and so never reports that.
+        -- A worker's `leaving` callback tells whether it is shutting down. Both workers write a report, the shutdown begins, and they write
+        -- another report. Worker 7 must then be listed as leaving. Worker 8 has no such callback, so it must not.
         for pid, leaving in pairs({ [7] = function() return is_shutting_down end, [8] = false }) do
             local worker_report = report.new({
                 meta = meta, now = function() return 0 end, encode = fixture.encode,

@@ -57,7 +57,7 @@ describe("a group", function()
     end
 
     --- Simulate a host that enforces one limit, such as { requests = 100, per = "day" }. The host stores its quota counters in files, in a
-    -- folder named after the host. `levels` is optional, and lists the number of buckets in each level of such a file.
+    -- folder named after the host. Each file is a hash table. `levels` optionally overrides its size: { 1 } means a single bucket.
     local function new_host(name, limit, levels)
         local files = quota_files.new(folder .. "/" .. name, levels)
         local own_stores = stores.new({ now = clock.now })
@@ -66,19 +66,21 @@ describe("a group", function()
             dict = new_dict(), quotas = group_quotas.new(files, _G.ngx.md5_bin),
             now = clock.now, later = function() return true end,
         })
-        -- Create the real rate limit filter, with one group-wide limit that counts by client IP.
+        -- Create the real rate limit filter. Its API is `clock`, extended by the sender, the quota files and the key-value stores.
         local hooks = limits.new(setmetatable({
             group = group, builtin = { quota_files = files },
             store = function(kind, owner) return own_stores:open(kind, owner) end,
         }, { __index = clock }))
+        -- The filter has one limit. It counts by client IP (by = "address"), and across all hosts (group = true).
         local conf = { list = { {
             policy = "shop/p", counters = "c", by = "address", group = true,
             requests = limit.requests, per = limit.per,
         } } }
         hooks.build(conf, {}) -- prepares the filter's configuration, as a worker does when it loads a route
         local host = { group = group }
-        -- put and get are the HTTP handlers through which the daemon delivers records and reads the host's state. The test calls them
-        -- without HTTP: it puts the query into `args`, and both the request body and the response body pass through `body`.
+        -- put and get are the handlers of PUT and GET /v1/group. The daemon uses them to deliver records and to read the host's state. The
+        -- test calls them without HTTP, through two variables. `args` is the query. `body` holds the request body before a call of put, and
+        -- the response body after a call of get.
         local args, body
         local put, get = control.new({
             now = clock.now, yield = function() end, group = group, stores = own_stores,
@@ -93,7 +95,8 @@ describe("a group", function()
         function host.admits(requests, address)
             local admitted = 0
             for _ = 1, requests do
-                -- In this fake request, `get` returns the client IP in binary form, so any four bytes will do. `answer` sends a rejection.
+                -- The second argument is a fake request. Its `get` returns the client IP in binary form, so any four bytes will do. The
+                -- filter calls its `answer` to reject the request.
                 local rejected = hooks.limit(conf, {
                     get = function() return address or "abcd" end, exempt = function() end,
                     answer = function() return true end,
@@ -121,7 +124,7 @@ describe("a group", function()
         function host.page(cursor)
             args = { cursor = cursor }
             get()
-            return body:match("^%S* (%S*)\n(.*)$") -- the cursor is the second word of the first line
+            return body:match("^%S* (%S*)\n(.*)$") -- the first line is "HOST_ID CURSOR", and the records follow
         end
         -- Copy the full state of another host, as after an outage. Return the number of pages.
         function host.catch_up(other)
@@ -255,17 +258,19 @@ describe("a group", function()
         for _ = 1, 3 do
             b.give(text)
         end
+        -- Each client has used 10 of its 100 requests, so about 90 must be left. Counting a record twice would leave 80. The test tolerates
+        -- 87, because a repeated record adds 1 if its counter was evicted.
         for i = 1, 40 do
-            assert.is_true(b.admits(100, ("%04d"):format(i)) >= 87) -- about 90 are left; counting twice would leave 80
+            assert.is_true(b.admits(100, ("%04d"):format(i)) >= 87)
         end
     end)
 
     it("ignores expired periods, unsafe file names, unknown record kinds and truncated records", function()
         local a, b, out = new_host("a", DAILY), new_host("b", DAILY), buffer.new()
         a.admits(10)
-        clock.time = clock.time + 86400
-        -- A quota record has a key, the name of the quota file, a count and the end of the period. The name in this record tries to
-        -- leave b's folder.
+        clock.time = clock.time + 86400 -- the next day
+        -- The arguments after the kind are the key, the name of the quota file, the count and the end of the period. With "../", this file
+        -- name points outside b's folder.
         records.put(out, records.QUOTA, "12345678", "../x.y.0123456789abcdef", 1, clock.time + 9)
         local unknown_kind = 99
         records.put(out, unknown_kind, "key", "text", 1, 1)
@@ -273,7 +278,7 @@ describe("a group", function()
         -- This 12-byte header announces a quota record (2) with a key of 8 bytes and a text of 9 bytes, but only "123" follows.
         local truncated = "\2\8\9\0aaaabbbb123"
         b.give(out:get() .. expired .. truncated)
-        assert.equal(1, b.catch_up(b)) -- b reads its own state only to count the pages, which must be a single one
+        assert.equal(1, b.catch_up(b)) -- catching up with itself only counts the pages of b's state, which must fit into one
         assert.is_nil(io.open(folder .. "/x.y.0123456789abcdef"))
         assert.equal(100, b.admits(200))
     end)
@@ -282,7 +287,8 @@ describe("a group", function()
         local a, b = new_host("a", DAILY), new_host("b", DAILY)
         local keys = {} -- for each host, its TLS ticket keys in one string
         for _, host in ipairs({ a, b }) do
-            -- hello is the handler that runs at the start of each TLS handshake. `seconds` is the lifetime of a TLS session.
+            -- hello is the handler that runs at the start of each TLS handshake. nil means that no other handler follows it. `seconds` is
+            -- the lifetime of a TLS session, and keys.set receives the keys that nginx would pass to the TLS library.
             host.hello = tickets.before_hello(nil, {
                 group = host.group, seconds = 600, now = clock.now,
                 keys = { use = function() end, set = function(text) keys[host] = text end },

@@ -1,9 +1,7 @@
--- Tests consistent hashing of keys to peers (endpoints). The helper module `crowd` builds lists of peers and seeded random generators.
--- For example, crowd.pods(5) returns five peers, and crowd.counts(balancer, n) counts how often each address is picked in n picks.
+-- Tests consistent hashing of keys to peers (endpoints). Each peer has several points on a hash ring. The peer that the ring picks for a
+-- key is the key's "owner".
 --
--- Each peer has several points on a hash ring. ring:winner(key, ctx) returns the peer for a key, which is called the key's "owner". It
--- skips a peer that is `blocked`, which means currently unavailable, for example after failures. ctx holds the state of the request, such
--- as the peers that it has already tried.
+-- The helper module `crowd` builds test data. For example, crowd.pods(5) returns five peers, and crowd.random() a seeded math.random.
 local bit = require "bit"
 local chash = require "headgate.upstream.chash"
 local crowd = require "spec.support.crowd"
@@ -17,7 +15,7 @@ for i = 1, 3000 do
     KEYS[i] = "user-" .. i
 end
 
--- Return the address that the ring picks for each of KEYS.
+-- Return the address that the ring picks for each of KEYS. ctx is the state of the request, such as the peers that it has already tried.
 local function owners(ring, ctx)
     local out = {}
     for i, key in ipairs(KEYS) do
@@ -110,8 +108,8 @@ describe("consistent hash", function()
                     assert.equal(all[i], after_removal[i])
                 end
             end
-            -- Only about the peer's fair share of the keys may move. The tolerance is wide, because a peer has only a few points on the
-            -- ring.
+            -- Only about the peer's fair share of the keys may move. The test tolerates 35% more, plus 1% of all keys, because a peer has
+            -- only a few points on the ring.
             local share = list[index].weight / total
             assert.is_true(moved / #KEYS <= share * 1.35 + 0.01, n .. ": " .. moved / #KEYS)
         end
@@ -136,11 +134,12 @@ describe("consistent hash", function()
             local list = random_peers(random, 3 + random(20))
             local ring = new_ring(list)
             local before, receivers = owners(ring), {}
+            -- Block a third of the peers. A blocked peer is currently unavailable, for example after failures, and the ring skips it.
             for _, peer in ipairs(list) do
                 peer.blocked = random(3) == 1
             end
-            -- Fix the first three peers. The test follows the keys of the first, so that peer must be blocked. The second may be marked as
-            -- tried below. The third ensures that some peer is available.
+            -- The first three peers are not left to chance. The first must be blocked, because the test follows its keys. The second is
+            -- free to be marked as tried below. The third guarantees that some peer is available.
             list[1].blocked, list[2].blocked, list[3].blocked = true, false, false
             local tried -- the addresses that have already failed this request
             if random(2) == 1 then
@@ -198,9 +197,9 @@ describe("consistent hash", function()
     end)
 
     it("breaks ties by address", function()
-        -- This test needs peers whose points are equal. The ring computes a peer's first point from the sum of two hashes of its address:
-        -- FNV-1a, and the function that the caller passes. The function below returns the negated FNV-1a, so the sum is always 0, and the
-        -- first points of all peers collide.
+        -- This test needs peers with equal points. The ring adds two hashes of a peer's address to get its first point: its built-in
+        -- FNV-1a, and the hash function that the caller passes. So pass a function that returns minus FNV-1a. The sum is then 0 for every
+        -- address, and all peers get the same first point.
         local function hash(s)
             local fnv_offset_basis, fnv_prime = 2166136261ULL, 16777619ULL
             local h = fnv_offset_basis
@@ -262,7 +261,7 @@ describe("consistent hash", function()
         local ring = new_ring(list)
         assert.is_true(ring.count <= 200000, ring.count)
         list = crowd.peers({ { "a", 1 }, { "b", 65535 } })
-        assert.is_true(new_ring(list).count < 300)
+        assert.is_true(new_ring(list).count < 300) -- the heavy peer gets at most 32 times the usual 8 points
     end)
 
     it("gradually moves keys to a peer in slow start, and never back", function()
@@ -304,7 +303,8 @@ describe("consistent hash", function()
             return #s * 7919 + s:byte(-6) * 104729 + s:byte(-7) * 1299709 + s:byte(-8) * 15485863
         end
         local instructions = work.count(function() chash.new(list, nil, hash) end) / #list
-        assert.is_true(instructions < 2400, instructions) -- at 1,900 instructions each, 10,000 peers took 15 ms
+        -- For comparison: with 1,900 instructions per peer, building a ring of 10,000 peers was measured at 15 ms.
+        assert.is_true(instructions < 2400, instructions)
     end)
 end)
 
@@ -316,7 +316,7 @@ describe("chash", function()
         for _ = 1, 20 do
             assert.equal(first, algorithm:pick({ key = "a" }))
         end
-        local count = crowd.counts(algorithm, 5000)
+        local count = crowd.counts(algorithm, 5000) -- picks 5,000 times without a key, and counts the picks by address
         for _, peer in ipairs(algorithm.peers) do
             assert.is_true(math.abs(count[peer.address] / 1000 - 1) < 0.15)
         end

@@ -1,7 +1,5 @@
 -- Tests balancing over the peers (endpoints) of several Kubernetes clusters, as in a blue-green migration.
---
--- A peer is unhealthy if it is "down" (it fails its health check) or "ejected" (it has recently failed requests). upstream.runtime tracks
--- that state. upstream.count is the number of peers that the current request may use. crowd.random() returns a repeatable math.random.
+-- A peer is unhealthy if it is "down" (it fails its health check) or "ejected" (it has recently failed requests).
 local balancer = require "headgate.upstream.balancer"
 local crowd = require "spec.support.crowd"
 local fixture = require "spec.support.fixture"
@@ -45,7 +43,7 @@ local function new_gateway(settings, random)
         encode_base64 = function(text) return text .. text:sub(1, #text / 3) end, -- only imitates the length of base64
     }
     local build = balancer.builder({
-        crc32 = fixture.crc32, random = random or crowd.random(), now = proxy.clock.now, ngx = ngx,
+        crc32 = fixture.crc32, random = random or crowd.random(), now = proxy.clock.now, ngx = ngx, -- crowd.random() is seeded
         peers = peers_fixture.worker(proxy), get = fixture.reader(var), dict = bindings,
         activity = { record = function() end },
     })
@@ -56,8 +54,8 @@ local function new_gateway(settings, random)
     function gateway.push(...)
         local shares = { ... }
         local pushed = setmetatable({ peers = {} }, { __index = settings })
-        -- Concatenate the peers of all clusters. pushed.pods has one entry for each peer, normally "". A test turns a cluster's peers into
-        -- NodePorts by setting the cluster's field `pods`. The entry is then the address of the pod behind that NodePort.
+        -- Concatenate the peers of all clusters. If a peer is a NodePort, its entry in pushed.pods is the address of the pod behind it.
+        -- Otherwise the entry is "". A test makes a cluster's peers NodePorts by setting share.pods to the list of those addresses.
         for _, share in ipairs(shares) do
             for i, address in ipairs(share.peers) do
                 table.insert(pushed.peers, address)
@@ -66,6 +64,7 @@ local function new_gateway(settings, random)
             end
         end
         if #shares > 1 then
+            -- `first` names the cluster that owns the sticky sessions from the time when there was only one cluster.
             pushed.clusters = { shares = shares, first = "blue", testClients = TEST_CLIENTS }
         end
         gateway.upstream = build(pushed, "shop/web/80", gateway.upstream)
@@ -97,9 +96,9 @@ local function new_gateway(settings, random)
         return counts
     end
 
-    -- Eject the first `pods` peers of a cluster.
-    function gateway.eject(name, pods)
-        for i = 1, pods do
+    -- Eject the first `count` peers of a cluster. The runtime is the object that tracks the health of the upstream's peers.
+    function gateway.eject(name, count)
+        for i = 1, count do
             gateway.upstream.runtime:eject(gateway.upstream.clusters.by_name[name].ready[i], "failed")
         end
     end
@@ -107,10 +106,12 @@ local function new_gateway(settings, random)
     return gateway
 end
 
-local BY_URI = { algorithm = "chash", hash = { { "variable", "uri" } } }
--- The kinds of sticky sessions. A persistent cookie names a peer, so its session stays there while the peer exists. A balanced cookie holds
--- a key that is hashed to a peer. sameEndpoints makes the cookies compatible with those of ingress-nginx. clientIP binds a session to the
--- client's IP, and its value is the timeout in seconds.
+local BY_URI = { algorithm = "chash", hash = { { "variable", "uri" } } } -- consistent hashing by $uri
+-- The kinds of sticky sessions:
+--   - A balanced cookie holds a random key, which is hashed to a peer.
+--   - A persistent cookie names a peer, so its session stays there while the peer exists.
+--   - With sameEndpoints, both kinds are compatible with the cookies of ingress-nginx.
+--   - clientIP binds a session to the client's IP. Its value is the timeout in seconds.
 local STICKY = {
     ["a balanced cookie"] = { cookie = { name = "s", key = "secret" } },
     ["a persistent cookie"] = { cookie = { name = "s", key = "secret", persistent = true } },
@@ -174,10 +175,11 @@ describe("several clusters", function()
         assert.same({ blue = 20 }, gateway.spread(20))
         gateway.eject("blue", 1) -- blue:2 is down already, so blue has no healthy peer left
         assert.same({ green = 20 }, gateway.spread(20))
-        -- With no healthy peer left, the unhealthy peers are used. "new" gets no request, even after all other peers were tried.
+        -- With no healthy peer left in any cluster, the unhealthy peers are used.
         gateway.eject("green", 1)
         local counts = gateway.spread(200)
         assert.equal(200, counts.blue + counts.green)
+        -- The cluster "new" has the weight 0, so it gets no request even after all other peers have been tried.
         assert.is_nil((gateway.request({}, { ["blue:1"] = true, ["blue:2"] = true, ["green:1"] = true })))
     end)
 
@@ -190,8 +192,8 @@ describe("several clusters", function()
         assert.equal("green:1", (gateway.request({}, { ["blue:1"] = true, ["blue:2"] = true })))
     end)
 
-    -- reconnectMs allows a retry on the same NodePort, where a new connection may reach another pod. Both peers of blue are down, so the
-    -- retry must go to green:1 again, although the request has already tried it.
+    -- The request has failed on green:1, and both peers of blue are down. reconnectMs is the setting for peers that are NodePorts. It
+    -- allows a retry on the same peer, because a new connection may reach another pod. So the retry must go to green:1 again.
     it("prefer a second connection to a healthy NodePort to a dead cluster", function()
         local gateway = new_gateway({ reconnectMs = 250, down = { "blue:1", "blue:2" } })
         gateway.push(cluster("blue", 50, 2), cluster("green", 50, 1))
@@ -225,34 +227,36 @@ describe("several clusters", function()
         assert.is_nil((gateway.request({ header = "green", ip = TEST_CLIENT_IP }, { ["green:1"] = true })))
         for _, name in ipairs({ "empty", "gren", "" }) do
             assert.is_nil((gateway.request({ header = name, ip = TEST_CLIENT_IP })))
-            assert.equal(1, gateway.upstream.count) -- the test header never lowers the count, so blue's peer is still counted
+            -- upstream.count is the number of peers that the current request can try. With 0, the upstream would look unavailable, so the
+            -- test header never lowers it. Here, blue's peer is still counted.
+            assert.equal(1, gateway.upstream.count)
         end
     end)
 
-    -- Five tries on green's only peer fail, and then green gets the weight 50. If the tries were test requests (from TEST_CLIENT_IP), they
-    -- must not count, so green gets its 50%. For OTHER_CLIENT_IP, the test header is ignored. Those failures eject the peer, so green gets
-    -- 0%.
+    -- Five tries on green's only peer fail, and then green gets the weight 50. The result depends on the client:
+    --   - TEST_CLIENT_IP has sent test requests. Their failures must not count, so green gets its 50%.
+    --   - OTHER_CLIENT_IP may not use the test header, so its failures count. They eject the peer, and green gets 0%.
     it("keep the share of a cluster whose tries failed only for test requests", function()
-        for ip, share in pairs({ [TEST_CLIENT_IP] = 50, [OTHER_CLIENT_IP] = 0 }) do
+        for ip, expected_percent in pairs({ [TEST_CLIENT_IP] = 50, [OTHER_CLIENT_IP] = 0 }) do
             local gateway = new_gateway({})
             gateway.push(cluster("blue", 100, 1), cluster("green", 0, 1))
             for _ = 1, 5 do
                 gateway.request({ header = "green", ip = ip })
-                -- Report a try that got no response. The arguments are the peer, the status, $upstream_header_time, and a text that names
-                -- the in-flight counts to decrement, here none.
+                -- Report a try that has failed with 502. Its $upstream_header_time is "-", because no response has arrived. The last
+                -- argument is empty, because the try was not counted as in flight.
                 gateway.upstream.runtime:failed("green:1", 502, "-", "")
             end
             gateway.push(cluster("blue", 50, 1), cluster("green", 50, 1))
-            assert.near(share, gateway.spread(100).green or 0, 2)
+            assert.near(expected_percent, gateway.spread(100).green or 0, 2)
         end
     end)
 
     it("have no endpoints if all are at weight 0, except for a test request", function()
         local gateway = new_gateway({})
         gateway.push(cluster("blue", 100, 0), cluster("green", 0, 2))
-        assert.equal(0, gateway.upstream.count)
+        assert.equal(0, gateway.upstream.count) -- an ordinary request has no peer to try
         gateway.request({ header = "green", ip = TEST_CLIENT_IP })
-        assert.equal(2, gateway.upstream.count)
+        assert.equal(2, gateway.upstream.count) -- this test request can try green's two peers
     end)
 
     it("free the clusters of earlier pushes", function()
@@ -274,7 +278,8 @@ describe("several clusters", function()
         it("keep sessions by " .. name .. " when pods replace their NodePorts", function()
             local gateway, clients = new_gateway(settings), {}
             local blue, green = cluster("blue", 0, 3), cluster("green", 100, 3)
-            -- Green's peers are NodePorts. The pods behind them have the same addresses as blue's pods, "blue:1" to "blue:3".
+            -- Green's peers are NodePorts. Behind "green:1" is a pod with the address "blue:1", and so on. Two clusters can use the same
+            -- pod IPs.
             green.pods = blue.peers
             gateway.push(blue, green)
             for i = 1, 100 do
@@ -284,7 +289,7 @@ describe("several clusters", function()
                 assert.equal(address, (gateway.request(clients[i])))
                 clients[i].pod = peer.pod
             end
-            -- Blue is removed, and green's pods are reached directly, at the addresses "blue:1" to "blue:3". Each session must stay on its
+            -- Only green's three pods remain, and they are reached directly instead of through NodePorts. Each session must stay on its
             -- pod.
             gateway.push({ peers = green.pods })
             for _, client in ipairs(clients) do

@@ -15,12 +15,8 @@ import (
 	"headgate/sync/backend/hostnet"
 )
 
-// The Reconciler installs kernel routes to pods on an edge host, and saves them in the state file "routes". The daemon sends it the
-// desired routes through a Client. The lab has the edge host 10.50.0.2 and the node 10.50.0.11 as network namespaces. startLab also starts
-// the Reconciler and the Client, whereas newLab does not.
-//
-// route(destination, nextHop) describes a route. l.install(routes...) requests exactly these routes and waits until they are installed, so
-// l.install() removes all routes. l.setRoutes also tolerates failures, and returns the state of each route.
+// The Reconciler installs kernel routes to pods on an edge host, and saves them in the state file "routes". The daemon sends it the desired
+// routes through a Client. The lab has the edge host 10.50.0.2 and the node 10.50.0.11 as network namespaces.
 
 // podRoutesTable is the output of `ip route` for podRoutes(), the IPv4 and IPv6 routes to the test node's pods. 4096 is the metric of
 // headgate's routes. They also have the protocol number 171, by which the tests select them.
@@ -53,7 +49,8 @@ func (l *lab) countRouteChanges(do func()) int {
 }
 
 func TestAddReplaceRemove(t *testing.T) {
-	l := startLab(t)
+	l := startLab(t) // also starts the Reconciler and the Client
+	// route takes a destination and a next hop. install requests exactly these routes, and waits until they are installed.
 	l.install(route("10.244.1.0/24", "10.50.0.12"), route("fd00:244:0:1::/64", "fd00:50::12"))
 	if n := l.countRouteChanges(func() { l.install(podRoutes()...) }); n != 2 {
 		t.Errorf("%d writes for two new next hops: a route must be replaced in one step", n)
@@ -63,7 +60,7 @@ func TestAddReplaceRemove(t *testing.T) {
 	// Routes must also be removable while their link has no carrier.
 	l.lan.Unplug(t, l.edge, "eth0")
 	l.waitFor("linkdown", func() bool { return strings.Contains(l.routeTable(), "linkdown") })
-	l.install()
+	l.install() // requests no routes
 	l.awaitTable("")
 }
 
@@ -78,12 +75,13 @@ func TestForeignRoutesStay(t *testing.T) {
 		ip route add 10.244.3.0/24 via 10.50.0.99 proto 171 table 7`)
 	before := l.runOnEdge(show)
 	clash := route("10.244.2.0/24", "10.50.0.12")
-	states := l.setRoutes(append(podRoutes(), clash)...)
+	states := l.setRoutes(append(podRoutes(), clash)...) // like install, but tolerates failures, and returns the state of each route
 	if got := states[clash.To].Error; !strings.Contains(got, "has headgate's metric") {
 		t.Errorf("beside a route with our metric: %q", got)
 	}
 	l.assertReportedInstalled(podRoutes()...)
-	// The foreign routes to the pods have a lower metric than headgate's, so the kernel must still choose them.
+	// The foreign routes to the pods have a lower metric than headgate's, so the kernel must still choose them. Both lines of the output must
+	// then have a next hop that ends in 99, as in "via 10.50.0.99 dev eth0".
 	if got := l.runOnEdge("ip route get 10.244.1.5; ip route get fd00:244:0:1::5"); strings.Count(got, "99 dev") != 2 {
 		t.Errorf("the foreign routes do not win: %s", got)
 	}
@@ -93,10 +91,10 @@ func TestForeignRoutesStay(t *testing.T) {
 	}
 }
 
-// An earlier process has left routes and a VXLAN device behind. The names of headgate's devices start with "hgvx", so flannel.9 belongs to
-// another program.
+// An earlier process has left routes (protocol 171) and a VXLAN device behind. The names of headgate's devices start with "hgvx", so
+// flannel.9 belongs to another program, and must stay.
 func TestLeftoverRoutesAndDevicesAreRemoved(t *testing.T) {
-	l := newLab(t)
+	l := newLab(t) // does not start the Reconciler and the Client yet
 	l.runOnEdge(
 		`ip route add 10.244.1.0/24 via 10.50.0.13 proto 171; ip route add 10.244.1.0/24 via 10.50.0.12 proto 171 metric 4096 src 10.50.0.2
 		ip route add 10.244.9.0/24 via 10.50.0.19 proto 171 metric 4096 src 10.50.0.2; ip route add fd00:244:0:9::/64 via fd00:50::19 proto 171
@@ -104,8 +102,8 @@ func TestLeftoverRoutesAndDevicesAreRemoved(t *testing.T) {
 		ip link add hgvx00000000 type vxlan id 7 dstport 8472; ip link add flannel.9 type vxlan id 9 dstport 8472`)
 	l.startReconciler()
 	l.startClient()
-	// A leftover route with headgate's metric and a source address counts as installed, so that traffic keeps flowing. It stays until the
-	// daemon sends the desired routes.
+	// The leftover route to 10.244.9.0/24 looks exactly like one of headgate's, with the metric 4096 and a source address. It must stay until
+	// the daemon sends the desired routes, so that traffic keeps flowing.
 	l.assertReportedInstalled(route("10.244.9.0/24", "10.50.0.19"))
 	l.install(podRoutes()...)
 	l.awaitTable(podRoutesTable)
@@ -170,6 +168,7 @@ func TestRebootWithoutDaemon(t *testing.T) {
 	l.awaitTable(podRoutesTable)
 }
 
+// After a restart without a reboot, the kernel still has the routes. They must not be changed, whatever the state file says.
 func TestOutdatedOrCorruptStateFileChangesNoRoute(t *testing.T) {
 	l := startLab(t)
 	l.install(podRoutes()...)
@@ -194,15 +193,15 @@ func TestOutdatedOrCorruptStateFileChangesNoRoute(t *testing.T) {
 	l.must(err)
 }
 
-// The client must resend its desired state after the Reconciler restarts. The routes cannot show whether it does, because the Reconciler
-// also has them in its state file. So the test uses a part of the state that is not stored: LowerPriorityReason, a request that other hosts
-// should own the virtual IP addresses. That request also expires if the client stays silent.
+// The client must resend its desired state after the Reconciler restarts. The routes cannot prove that, because the Reconciler would also
+// restore them from its state file. So the test uses LowerPriorityReason, which is not stored in that file. It asks that other hosts should
+// own the virtual IP addresses. This request must also expire if the client stays silent.
 func TestClientResendsStateAfterReconcilerRestart(t *testing.T) {
 	l := startLab(t)
 	l.install(podRoutes()...)
 	l.client.Set(reach.Desired{Routes: podRoutes(), LowerPriorityReason: "no node answers"})
-	// The Reconciler passes the reason to a callback, which stores it in l.lowerPriorityReason. lowered consumes the stored reason, so it
-	// returns true once for each time that the callback is called with it.
+	// The Reconciler passes the reason to a callback, which stores it in l.lowerPriorityReason. lowered reports whether the reason is there,
+	// and overwrites it. So the next call of lowered returns true only after the reason has been stored again.
 	lowered := func() bool { return l.lowerPriorityReason.CompareAndSwap("no node answers", "seen") }
 	l.waitFor("the lower priority", lowered)
 	l.stopReconciler()

@@ -24,8 +24,8 @@ import (
 )
 
 // Each edge host runs a Writer. The Writers elect a leader through a Lease, and the leader reports configuration problems as Kubernetes
-// Events. Because Events expire, it refreshes each one at least every 30 minutes (maxRefreshPeriod), which raises the Event's count.
-// In these tests, problemWith("1", reason, "no web") is a problem of the Ingress with the UID "1". Its Event has the note "no web".
+// Events. Events expire, so the leader refreshes each one at least every 30 minutes (maxRefreshPeriod). Each refresh raises the Event's
+// count.
 
 // fakeAPIServer stores a Lease and Events. Like kube-apiserver, it deletes an Event when ttl has passed since its last change. It is
 // an http.RoundTripper without a network, so tests can simulate hours on the fake clock of synctest.
@@ -133,6 +133,7 @@ func (a *fakeAPIServer) visibleEvents() map[string]int {
 		if !a.expires[name].After(time.Now()) {
 			continue
 		}
+		// An Event without a Series has occurred once.
 		counts[event.Note]++
 		if event.Series != nil {
 			counts[event.Note] = int(event.Series.Count)
@@ -205,6 +206,7 @@ func TestALastingProblemStaysVisible(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				server := newFakeAPIServer(c.ttl)
 				server.noPatch = c.noPatch
+				// This is a problem of the Ingress with the UID "1". Its Event has the note "no web".
 				_, stop := server.startWriter(t, "host-1", problemWith("1", problem.BackendNotFound, "no web"))
 				defer stop()
 				advanceClock(time.Minute)
@@ -215,7 +217,8 @@ func TestALastingProblemStaysVisible(t *testing.T) {
 						minutesHidden++
 					}
 				}
-				// With a short TTL, the Event is missing once, until the Writer notices that and refreshes more often.
+				// If the TTL is shorter than the refresh period, the Event expires once. The Writer notices that at its first refresh, and from then on
+				// refreshes more often.
 				allowed := 0
 				if c.ttl < maxRefreshPeriod {
 					allowed = 11 // from the expiry at 20 minutes to the refresh at 30, plus a minute of tolerance
@@ -274,7 +277,7 @@ func TestEventsOverRestartsAndLeaders(t *testing.T) {
 // Many lasting problems must all stay visible, without flooding the API server with writes.
 func TestManyLastingProblemsAreNoStorm(t *testing.T) {
 	const problemCount = 1500
-	const maxWritesPerMinute = 11 * 60 // the Writer's rate limit is 10 Events per second, plus a burst of 50
+	const maxWritesPerMinute = 11 * 60 // just above the Writer's rate limit, which allows 600 Events a minute plus a burst of 50
 	synctest.Test(t, func(t *testing.T) {
 		server := newFakeAPIServer(time.Hour)
 		problems := make([]problem.Problem, problemCount)
@@ -315,8 +318,8 @@ func TestManyLastingProblemsAreNoStorm(t *testing.T) {
 	})
 }
 
-// The leader lists the served Ingresses without a class in an annotation of the Lease, for hosts that join later. The annotation must
-// exist from the start, even if it is empty.
+// An Ingress without a class stays served if it was served before. A host that joins later cannot know which Ingresses those are, so the
+// leader lists them in an annotation of the Lease. The annotation must exist from the start, even if it is empty.
 func TestTheLeaseListsIngressesWithoutAClass(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := newFakeAPIServer(time.Hour)

@@ -29,8 +29,6 @@ import (
 
 // The Writer reports back to Kubernetes. It publishes the gateway's addresses in the status of each served Ingress. It writes a Warning
 // Event when a problem begins, and a Normal Event, the "resolution", when the problem ends.
-//
-// Each pending write is a job. The writeTracker remembers the results of jobs, to delay retries and to avoid repeated writes.
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
@@ -61,8 +59,9 @@ func desiredState(served []string, ingresses ...*snapshot.Ingress) Desired {
 	return d
 }
 
-// pendingJobs passes a desired state to the Writer, and returns the sorted names of the writes that it would make. A status write is
-// named "publish UID" or "withdraw UID".
+// pendingJobs passes a desired state to the Writer, and returns the sorted names of the writes (jobs) that it would make. For the status of
+// the Ingress with the UID 1, the names are "publish 1" and "withdraw 1". The tracker remembers the results of earlier jobs, to delay
+// retries and to avoid repeated writes.
 func pendingJobs(w *Writer, tracker *writeTracker, d Desired) []string {
 	w.Update(d)
 	w.mu.Lock()
@@ -104,8 +103,8 @@ func TestStatusJobs(t *testing.T) {
 		// headgate stops serving b. The Writer withdraws its addresses, but only while the status still has them.
 		{"no longer ours", desiredState(nil, ingress("b", "2", "9", ours...)), []string{"withdraw 2"}},
 		{"no longer ours, and others wrote", desiredState(nil, ingress("b", "2", "10", other)), nil},
-		// The previous step has shown that another controller writes the status of b, so the Writer has forgotten b. The same addresses in its
-		// status are then no longer taken for the Writer's own.
+		// In the previous step, another controller has written the status of b, so the Writer has forgotten b. If the same addresses appear
+		// again, they must come from that controller, and must stay.
 		{"a withdrawal is not repeated", desiredState(nil, ingress("b", "2", "11", ours...)), nil},
 		{"from a manifest file, without a UID", desiredState([]string{"m"}, ingress("m", "", "")), nil},
 		{"served but gone", desiredState([]string{"x"}), nil},
@@ -182,7 +181,8 @@ func TestEventJobsFollowTransitions(t *testing.T) {
 			d.Problems = problems
 			return d
 		}
-		// markAllWritten pretends that the API server has stored all pending Events.
+		// markAllWritten pretends that the API server has stored all pending Events. An Event is pending while its problem has begun more often
+		// (occurrences) than has been reported.
 		markAllWritten := func() {
 			w.mu.Lock()
 			defer w.mu.Unlock()
@@ -193,7 +193,8 @@ func TestEventJobsFollowTransitions(t *testing.T) {
 				}
 			}
 		}
-		// expectJobCount passes a desired state to the Writer, and checks the number of Events that it would write.
+		// expectJobCount passes a desired state to the Writer, and checks the number of Events that it would write. That is one Warning for a
+		// problem that begins, and one resolution for a problem that ends.
 		expectJobCount := func(name string, want int, d Desired) {
 			t.Helper()
 			if got := pendingJobs(w, tracker, d); len(got) != want {
@@ -233,7 +234,7 @@ func TestEventJobsFollowTransitions(t *testing.T) {
 
 // If a problem ends while its Warning is being written, users will still see the Warning. So its resolution must be reported too.
 func TestAProblemThatEndsWhileItsEventIsWritten(t *testing.T) {
-	const occurrences = 1
+	const occurrences = 1 // the problem has begun once
 	key := eventKey{uid: "1", reason: problem.BackendNotFound, message: "no web"}
 	events := newEventTracker()
 	withProblem := Desired{Snapshot: &snapshot.Snapshot{Ingresses: []*snapshot.Ingress{ingress("a", "1", "1")}}}
@@ -445,10 +446,10 @@ func TestProblemLog(t *testing.T) {
 	NewProblemLog(nil).Observe(many) // A nil logger must not cause a panic.
 }
 
-// The hosts elect a leader through a Lease, and a term is one period of leadership.
+// The hosts elect a leader through a Lease. A term is one period of leadership.
 //
-// ledAtStop is read after a shutdown, because only the last leader may clear the addresses from the statuses. So it must stay true after
-// stopLeading, which a shutdown calls too. It turns false only if the host has lost the Lease (markLost).
+// After a shutdown, only the last leader may clear the addresses from the statuses. ledAtStop tells a host whether it was that leader. The
+// shutdown itself calls stopLeading, so that call must leave ledAtStop true. Only losing the Lease (markLost) makes it false.
 func TestLeadership(t *testing.T) {
 	var l leadership
 	cancelled, cancel := context.WithCancelCause(t.Context())

@@ -17,25 +17,18 @@ import (
 )
 
 // The relay is the TCP and UDP proxy in headgate's stream process. A stream is one listening address with its backends (peers).
-// The tests use these helpers:
-//   - startRelay(t, n) starts a relay that allows n connections, and env.load(streams...) replaces its configuration.
-//   - env.newStream(protocol, peers...) returns a stream on a free address, and env.dial(stream) connects to that address.
-//   - env.startPod("a") starts a TCP backend that sends "a\n" and then echoes its input. The backend of startUDPPod("a") replies to each
-//     datagram with "a" and that datagram.
-//   - env.sendAndExpect(c, text, want) sends text, which may be empty, and expects to read want. An empty want means that the connection
-//     must be closed.
-//   - headerV1 and headerV2 are PROXY protocol headers for the client 192.0.2.1.
 
 // The connections of an event loop share one pipe and one buffer. Their data must not get mixed up, even when the receivers are slower
 // than the senders.
 func TestBytesArriveUnchanged(t *testing.T) {
 	const clients, size = 6, 8 << 20
-	env := startRelay(t, 100)
+	env := startRelay(t, 100) // allows 100 connections
+	// newStream returns a stream on a free address, with this server as its only peer.
 	s := env.newStream(model.TCP, env.startTCPServer(func(c *net.TCPConn) {
 		all, _ := io.ReadAll(c) // until the half-close
 		_, _ = c.Write(all)
 	}))
-	env.load(s)
+	env.load(s) // replaces the relay's configuration
 	var wg sync.WaitGroup
 	for i := range clients {
 		c := env.dial(s)
@@ -70,8 +63,9 @@ func TestResetsEndConnections(t *testing.T) {
 	env.load(resetting, neverReading)
 	for range 20 {
 		c := env.dial(resetting)
+		// sendAndExpect sends its second argument, here nothing, and then expects to read its third.
 		env.sendAndExpect(c, "", "busy")
-		env.sendAndExpect(c, "", "")
+		env.sendAndExpect(c, "", "") // expecting "" means that the connection must be closed
 	}
 	c := env.dial(neverReading)
 	env.sendAndExpect(c, "", "hello")
@@ -83,7 +77,7 @@ func TestResetsEndConnections(t *testing.T) {
 // Open connections keep working when the stream's peers (endpoints) are replaced or removed, and when the stream itself is removed.
 func TestChangesKeepConnections(t *testing.T) {
 	env := startRelay(t, 200)
-	s := env.newStream(model.TCP, env.startPod("a"))
+	s := env.newStream(model.TCP, env.startPod("a")) // this pod sends "a\n", and then echoes its input
 	env.load(s)
 	var old []client
 	for range 40 { // enough to put connections on both event loops
@@ -134,10 +128,10 @@ func TestProxyProtocol(t *testing.T) {
 	from := netip.MustParseAddrPort(c.LocalAddr().String())
 	env.sendAndExpect(c, "", fmt.Sprintf("a\nPROXY TCP4 %s %s %d %d\r\n", from.Addr(), s.Address.Addr(), from.Port(), s.Address.Port()))
 
-	// With AcceptProxy, the client sends a header too, here in two pieces. The client may use either version. The pod must get the header in
-	// the version that SendProxy names, or no header if SendProxy is 0.
+	// With AcceptProxy, the client sends a header too, here in two pieces. headerV1 and headerV2 are the same header in the two versions.
+	// Whichever the client uses, the pod must get the version that SendProxy names.
 	s.AcceptProxy = true
-	for version, want := range []string{"", headerV1, headerV2} {
+	for version, want := range []string{"", headerV1, headerV2} { // the index is the version, and 0 means no header
 		s.SendProxy = uint8(version)
 		env.load(s)
 		for _, header := range []string{headerV1, headerV2} {
@@ -185,8 +179,8 @@ func TestPortInUse(t *testing.T) {
 	env.sendAndExpect(env.dial(taken), "", "a\n")
 }
 
-// A namespace may have only as many connections as are still free. So a single namespace gets 4 of the relay's 8 connections, which leaves
-// room for other namespaces.
+// A namespace may use at most half of the connections that the other namespaces leave free. So a single namespace gets 4 of the relay's 8
+// connections, and a second namespace can still connect.
 func TestOneNamespaceCannotUseAllConnections(t *testing.T) {
 	env := startRelay(t, 8)
 	greedy, other := env.newStream(model.TCP, env.startPod("a")), env.newStream(model.TCP, env.startPod("b"))
@@ -226,11 +220,11 @@ func TestServerNames(t *testing.T) {
 	env.sendAndExpect(env.dial(exact), "GET / HTTP/1.1\r\n", "")
 }
 
-// When a stream switches from a NodePort to direct pod addresses, an open UDP session stays with the NodePort for as long as that is
-// listed in BypassedNodePorts.
+// A stream switches from a NodePort to the pod's own address. New UDP sessions must go to the pod. An open session must stay with the
+// NodePort for as long as BypassedNodePorts lists it.
 func TestUDPSessionStaysWithABypassedNodePort(t *testing.T) {
 	env := startRelay(t, 100)
-	nodePort, pod := env.startUDPPod("node"), env.startUDPPod("pod")
+	nodePort, pod := env.startUDPPod("node"), env.startUDPPod("pod") // each replies with its name, followed by the datagram
 	s := env.newStream(model.UDP, nodePort)
 	env.load(s)
 	c := env.dial(s)
@@ -272,8 +266,8 @@ func TestUDP(t *testing.T) {
 	s.Sources = []netip.Prefix{} // an empty list of allowed sources denies every client
 	env.load(s)
 	_, _ = io.WriteString(c, "5")
-	// The counter Connections counts UDP sessions. Three began: with "1", with "3" after the peer's removal, and with "4" from a new client.
-	// The four datagrams "1" to "4" had one byte each, and "5" was denied.
+	// Connections counts UDP sessions. The datagram "1" began one, "3" began another because its peer was gone, and "4" came from a new
+	// client. BytesIn counts the one byte of each of the datagrams "1" to "4". The datagram "5" was denied.
 	env.waitForStatus("counters", func(got []StreamStatus) bool {
 		return got[0].Denied == 1 && got[0].Connections == 3 && got[0].BytesIn == 4
 	})

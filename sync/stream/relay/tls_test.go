@@ -26,9 +26,8 @@ import (
 	"headgate/sync/stream/relaytls"
 )
 
-// The relay is headgate's TCP and UDP proxy. It leaves encryption to a child process, and gets its configuration as a Table of streams.
-// In these tests, sendAndExpect(c, text, want) writes text, and checks that the next bytes received are want. An empty want means that
-// the connection must be closed.
+// The relay is headgate's TCP and UDP proxy. It leaves encryption to a child process. Its configuration is a Table of streams, and each
+// stream is a TCP, UDP or TLS route with its endpoints.
 
 // tlsChildArg is the argument that makes the test binary act as the relay's TLS child process.
 const tlsChildArg = "tls-child"
@@ -66,8 +65,8 @@ func (e testEnv) newCertificate(name string) selfSigned {
 	}
 }
 
-// startTLSPod starts a TLS server. It discards proxyHeaderBytes bytes before the handshake. It then sends a line with the SNI and the
-// number of client certificates, such as "b.test 0", and echoes all input.
+// startTLSPod starts a TLS server that sends a line such as "b.test 0", and then echoes all input. The line has the SNI and the number of
+// client certificates. proxyHeaderBytes is the size of a PROXY protocol header to discard before the handshake, or 0.
 func (e testEnv) startTLSPod(cert selfSigned, proxyHeaderBytes int64) netip.AddrPort {
 	return e.startTCPServer(func(raw *net.TCPConn) {
 		_, _ = io.CopyN(io.Discard, raw, proxyHeaderBytes)
@@ -100,10 +99,11 @@ func (e testEnv) startFakeNginx(id model.ListenerID) Key {
 	})}
 }
 
-// tlsRoute returns a stream that terminates TLS for one server name on a listener, and forwards to the pods. HandedOver says that nginx
-// listens on the address, and passes the connections to the relay. The certificates "a" and "b" come from tableWithCertificates.
+// tlsRoute returns a stream that terminates TLS for one server name on a listener, and forwards to the pods. Its certificates "a" and "b"
+// come from tableWithCertificates.
 func tlsRoute(listenerKey Key, name model.HostName, pods ...netip.AddrPort) Stream {
 	listenerKey.ServerName = name
+	// HandedOver means that nginx listens on the address, and passes the connections to the relay.
 	return Stream{
 		Key: listenerKey, HandedOver: true, ServerNames: []model.HostName{name}, Certificates: []model.CertificateID{"a", "b"},
 		Backends: []Backend{{Upstream: "u", Weight: 1, Peers: peersAt(pods...)}},
@@ -136,7 +136,8 @@ func TestRoutesByServerName(t *testing.T) {
 		tlsRoute(listenerKey, "*.b.test", env.startPod("narrow")), tlsRoute(listenerKey, "b.test", env.startPod("exact")),
 		tlsRoute(listenerKey, "broken.test"), passthrough)
 	env.loadTable(table)
-	// An empty want means that the connection is closed: no route matches the name, or the route has no pods.
+	// sendAndExpect sends its second argument, here nothing, and then expects to read want. An empty want means that the connection must be
+	// closed, because no route matches the name or because the route has no pods.
 	for name, want := range map[string]string{
 		"B.test": "exact", "x.y.b.test": "narrow", "x.y.test": "wide", "test": "", "broken.test": "", "": "",
 	} {
@@ -158,20 +159,21 @@ func TestRoutesByServerName(t *testing.T) {
 	env.sendAndExpect(env.dialTLS(listenerKey, "b.test"), "", "")
 	env.sendAndExpect(openConn, "2", "2")
 	env.must(openConn.Close())
+	// TLSProcesses is part of the relay's overall status, which waitForStatus does not pass on. Loading the unchanged table returns it.
 	env.waitForStatus("the child ends after its last connection", func([]StreamStatus) bool {
-		return len(env.loadTable(table).TLSProcesses) == 0 // loading the same table again only serves to get the relay's status
+		return len(env.loadTable(table).TLSProcesses) == 0
 	})
 }
 
-// The relay connects to a TLS backend only if the backend's certificate matches the configured CA and names. These settings are a
-// relaytls.Peer in the table, to which the backend's field Identity refers. The relay sends Peer.Name as the SNI. The certificate must
-// match that name too, unless DNSNames or URIs are set.
+// The relay connects to a TLS backend only if the backend's certificate matches the configured CA and names.
 func TestPeersAreVerified(t *testing.T) {
 	env := startRelay(t, 100)
 	podCert, otherCert := env.newCertificate("db.shop.test"), env.newCertificate("db.shop.test")
 	s := env.newStream(model.TCP)
 	// SendProxy makes the relay send a PROXY header of version 2 before the handshake. For IPv4 it has 28 bytes, which the pod discards.
 	s.Backends = []Backend{{Upstream: "u", Weight: 1, Identity: "id", SendProxy: 2, Peers: peersAt(env.startTLSPod(podCert, 28))}}
+	// A relaytls.Peer is not an endpoint. It holds the TLS settings to which the backend's field Identity refers. The relay sends Name as the
+	// SNI. The certificate must match Name too, unless DNSNames or URIs are set.
 	for _, c := range []struct {
 		relaytls.Peer
 		want string

@@ -121,7 +121,8 @@ func newSessionClients(n int) []*sessionClient {
 	return out
 }
 
-// isRoughly reports whether the random count n is close to want. It tolerates five standard deviations plus the fraction slack of want.
+// isRoughly reports whether the random count n is close to want. It tolerates five standard deviations, plus slack as a fraction of want.
+// For example, with want 100 and slack 0.2, n may be off by 50 + 20.
 func isRoughly(n int, want, slack float64) bool {
 	return math.Abs(float64(n)-want) <= 5*math.Sqrt(want)+slack*want
 }
@@ -130,6 +131,7 @@ func isRoughly(n int, want, slack float64) bool {
 // sessions. In persistent mode, a session never moves while its peer exists.
 func TestStickyCookie(t *testing.T) {
 	t.Parallel()
+	// Key is the secret with which a persistent cookie hides the address of its peer.
 	for name, cookie := range map[string]model.Cookie{
 		"balanced": {}, "persistent": {Persistent: true, Key: "0123456789abcdef0123456789abcdef"},
 	} {
@@ -221,6 +223,7 @@ func removeAndCheck(t *testing.T, p *testProxy, removed *testBackend, clients []
 			newBackends[c.lastBackend] = true
 		}
 	}
+	// Four peers remain, and the moved clients must have spread over at least three of them.
 	if moved != wantMoved || newBackends[removed.Name] || len(newBackends) < 3 {
 		t.Errorf("after removing one of 5 peers, %d clients moved, want %d; their new backends are %v", moved, wantMoved, newBackends)
 	}
@@ -524,8 +527,8 @@ func TestClientIPAffinityExpires(t *testing.T) {
 		c.get(p, "/")
 	}
 	p.editUpstream(func(u *model.Upstream) { u.Peers = peersOf(backends) })
-	// Poll until some client moves to the second peer. A request renews its client's binding, so each poll uses another client. The polls
-	// start with the client that has been idle for the shortest time.
+	// Poll until some client moves to the second peer. Each poll uses another client, because a request restarts the idle time of its client.
+	// The polls go backwards through the list, so the first ones use clients that have hardly been idle, and must not move yet.
 	next := len(clients)
 	p.eventually("some binding ends", func() error {
 		next--
@@ -636,7 +639,8 @@ func TestAlgorithms(t *testing.T) {
 					}
 				})
 				count := map[string]int{}
-				// Algorithms that pick the better of two peers rarely choose the third best, so send up to 128 requests if 32 are not enough.
+				// The requests must reach at least three of the four peers. Send 32, and go on up to 128 if necessary, because the algorithms that pick
+				// the better of two peers rarely choose the third best.
 				for i := range 128 {
 					if i >= 32 && len(count) >= 3 {
 						break
@@ -669,7 +673,7 @@ func TestBindingsAndCountersSurvivePushes(t *testing.T) {
 	p := startProxy(t, settings)
 	u := newUpstream(affinityUpstreamID, backends...)
 	p.model.Upstreams = sorted.Of(u, newUpstream("d/b/80", backends...))
-	p.model.Upstreams.Slice()[1].Cookie = &model.Cookie{Persistent: true}
+	p.model.Upstreams.Slice()[1].Cookie = &model.Cookie{Persistent: true} // the upstream "d/b/80"
 	p.model.Hosts = []*model.Host{
 		newHost("rr.test", newRoute(model.PathPrefix, "/", affinityUpstreamID)), newHost("a.test", newRoute(model.PathPrefix, "/", "d/b/80")),
 	}

@@ -14,10 +14,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// In these tests, startProxyWithUpstream and serveUpstream start a real nginx that routes the host a.test to one upstream, and
-// p.setUpstream replaces that upstream. newSessionClients(n) returns n clients that keep their cookies. requestFromEach sends one request
-// from each client. It returns the number of requests per backend name, and the number of clients that reached a different backend than
-// with their previous request.
+// In these tests, startProxyWithUpstream and serveUpstream start a real nginx that routes the host a.test to one upstream. p.setUpstream
+// replaces that upstream.
 
 // twoClusters returns an upstream whose endpoints (peers) are spread over two Kubernetes clusters, blue and green. Blue's weight is 100
 // minus green's weight, so an empty greenShare sends all traffic to blue.
@@ -55,6 +53,7 @@ func TestClustersShareRequests(t *testing.T) {
 	p := startProxyWithUpstream(t, twoClusters(blue, green, model.ClusterShare{Weight: 10}))
 	for _, algorithm := range []model.Algorithm{model.RoundRobin, model.EWMA} {
 		p.editUpstream(func(u *model.Upstream) { u.Algorithm = algorithm })
+		// requestFromEach sends one request from each of the 300 clients, and counts the requests by the name of the backend.
 		if count, _ := requestFromEach(p, newSessionClients(300)); count["blue-0"] < 264 || count["blue-0"] > 276 {
 			t.Errorf("%s with the weights 90 and 10: %v", algorithm, count)
 		}
@@ -108,8 +107,9 @@ func TestClusterHeader(t *testing.T) {
 	expect("gren", "blue-0")
 }
 
-// Blue has 12 endpoints, which either all refuse connections or all drop packets. Each request must fail over to green with its own
-// retries. To enforce that, the test turns off the ejection of failing endpoints, and sets a tiny retry budget for the upstream.
+// Blue has 12 endpoints, which either all refuse connections or all drop packets. Every request must still reach green, by being retried
+// there. The test turns ejection off, so that the proxy cannot learn to avoid blue. It also sets a tiny retry budget, which must not
+// prevent these retries.
 func TestRequestsFailOverFromDeadCluster(t *testing.T) {
 	t.Parallel()
 	green := startClusterPods(t, "green", 1)
@@ -155,16 +155,18 @@ func TestSessionsStayInTheirCluster(t *testing.T) {
 	t.Parallel()
 	blue, green := startClusterPods(t, "blue", 3), startClusterPods(t, "green", 1)
 	p := startProxyWithUpstream(t, &model.Upstream{ID: testUpstreamID})
-	// Test both modes of sticky sessions, with and without Persistent.
+	// Test both modes of sticky sessions. By default, the cookie holds a random key that is hashed to a peer. With Persistent, it names the
+	// peer.
 	for _, cookie := range []*model.Cookie{{Key: "secret"}, {Key: "secret", Persistent: true}} {
 		p.setUpstream(&model.Upstream{Peers: blue, Cookie: cookie})
-		clients := newSessionClients(20)
+		clients := newSessionClients(20) // like browsers, these clients keep their cookies
 		requestFromEach(p, clients)
 		for _, weight := range []uint16{0, 50, 100} {
 			u := twoClusters(blue, green, model.ClusterShare{Weight: weight})
 			u.Cookie = cookie
 			p.setUpstream(u)
 			clients = append(clients, newSessionClients(10)...)
+			// moved counts the clients that reach another backend than with their previous request.
 			if _, moved := requestFromEach(p, clients); moved > 0 {
 				t.Errorf("%+v: %d sessions moved when green got weight %d", cookie, moved, weight)
 			}
@@ -198,6 +200,7 @@ func TestWorkersReportTheirIdleConnections(t *testing.T) {
 				}
 			}
 			busy := len(open) - idle
+			// The report must show that blue has had a request, but none that belongs to a sticky session, because this upstream has no cookie.
 			sawRequest, sawStickySession := activity.LastRequest != nil, activity.LastSession != nil
 			if idle != wantIdle || busy != wantBusy || !sawRequest || sawStickySession {
 				return fmt.Errorf("the connections are %v, and the activity is %+v", open, activity)

@@ -17,18 +17,13 @@ import (
 	"headgate/test/kit/product"
 )
 
-// The tests in this file run a real nginx, p. Changes to p.model take effect with p.push, or with p.reload if they affect nginx.conf.
-// Tests increment WorkerConnections only to make nginx.conf differ.
-//   - startProxyWithHosts also starts an echo backend "a" as the upstream "d/a/80".
-//   - serveUpstream routes a.test to an upstream. A fake peer is a backend that responds, resets, or holds requests until its release.
-//   - waitHeld waits until a peer holds that many requests, and waitInFlight until nginx counts that many.
-//   - pushHeaders(revision, "*", "1/2") marks part 1 of 2 of a push. "*" lets it apply on top of any revision.
-//   - Ejection{Failures: 1, Base: d} takes a peer out of load balancing for d after one failure.
+// Each test runs a real nginx, p. A change to p.model takes effect with p.push, or with p.reload if it affects nginx.conf.
 
 // A push uploads a new revision of the configuration to the running nginx, possibly in several parts. This test kills all workers
 // during a push. The proxy must then have either the old or the new revision, keep routing correctly, and accept the next push.
 func TestWorkersKilledDuringPush(t *testing.T) {
 	t.Parallel()
+	// startProxyWithHosts also starts a backend named "a", as the upstream "d/a/80".
 	p, _ := startProxyWithHosts(t, defaultSettings(), newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
 	b := startBackend(t, "b")
 	p.model.Upstreams = p.model.Upstreams.With(newUpstream("d/b/80", b))
@@ -46,6 +41,7 @@ func TestWorkersKilledDuringPush(t *testing.T) {
 			_, err := p.callControl(http.MethodGet, "/v1/state", nil, nil)
 			return err
 		})
+		// p.revision is the number of the interrupted push.
 		if got := p.state().Revision; got != p.revision && got != p.revision-1 {
 			t.Fatalf("revision %d after the push of %d was interrupted", got, p.revision)
 		}
@@ -77,6 +73,7 @@ func (p *testProxy) pushWithFault(faultAt int64, lastPart *atomic.Int64, fault f
 		if int64(i) == faultAt%int64(len(parts)) {
 			faultDone.Go(fault)
 		}
+		// The base revision "*" lets the push apply on top of any revision. "2/5" would mean part 2 of 5.
 		_, err := p.callControlOnce(http.MethodPut, "/v1/state", pushHeaders(p.revision, "*", fmt.Sprintf("%d/%d", i+1, len(parts))), part)
 		if err != nil {
 			break
@@ -90,13 +87,14 @@ func (p *testProxy) pushWithFault(faultAt int64, lastPart *atomic.Int64, fault f
 // failing peers must be ejected, and the counts of requests in flight must survive a reload.
 func TestFullPeersDict_Integration(t *testing.T) {
 	t.Parallel()
+	// One fake backend holds each request open until peer.release() is called. The other resets every connection.
 	peer, bad := startFakePeer(t, peerHoldsRequests), startFakePeer(t, peerResets)
-	// The upstream allows two requests at a time.
+	// The upstream allows two requests at a time. One failure ejects a peer for the duration Base, here two minutes, which outlasts the test.
 	u := model.Upstream{
 		Peers: modelPeers(peer), Limits: model.Limits{Requests: 2}, Ejection: model.Ejection{Failures: 1, Base: product.WaitTimeout},
 	}
-	p := serveUpstream(t, &u, nil)
-	p.peerReport() // makes a worker load the upstream and start counting its requests
+	p := serveUpstream(t, &u, nil) // starts nginx with one route, from a.test to u
+	p.peerReport()                 // makes a worker load the upstream and start counting its requests
 	// Fill the dict. Each new peer of an upstream with slow start takes an entry until its slow start ends.
 	var filler *model.Upstream
 	freeBytes := func() float64 { return valuesByLabels(p.metrics()["headgate_proxy_dict_free_bytes"])["dict=peers"] }
@@ -104,7 +102,8 @@ func TestFullPeersDict_Integration(t *testing.T) {
 		if round > 40 {
 			t.Fatalf("%v bytes are free", freeBytes())
 		}
-		filler = &model.Upstream{ID: "d/crowd/80", SlowStart: time.Hour} // a new object, because the encoder caches by pointer
+		// Create a new Upstream in each round. The push would not notice changes to an object that it has already encoded.
+		filler = &model.Upstream{ID: "d/crowd/80", SlowStart: time.Hour}
 		for i := range 10_000 {
 			filler.Peers = append(filler.Peers, model.Peer{
 				Address: netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, byte(round), byte(i >> 8), byte(i)}), 80), Weight: 1,
@@ -115,11 +114,11 @@ func TestFullPeersDict_Integration(t *testing.T) {
 		p.mustCallControl(http.MethodGet, "/v1/peers?upstream=d/crowd/80", nil, nil) // makes a worker load the new peers
 	}
 	held := []<-chan asyncResult{p.sendAsync(defaultRequest())}
-	p.waitHeld(peer, 1)
+	p.waitHeld(peer, 1) // waits until the backend holds one request
 	// Add the failing peer. To record its failure, the full dict must evict an entry. That must not be the count of the held request.
-	both := u
-	both.Peers = modelPeers(peer, bad)
-	p.model.Upstreams = sorted.Of(filler, &both)
+	withFailingPeer := u
+	withFailingPeer.Peers = modelPeers(peer, bad)
+	p.model.Upstreams = sorted.Of(filler, &withFailingPeer)
 	p.push()
 	peer.setBehavior(peerResponds)
 	for range 8 {
@@ -130,9 +129,9 @@ func TestFullPeersDict_Integration(t *testing.T) {
 		t.Errorf("a peer that failed got %d requests", n)
 	}
 	// After a reload, the held request stays in an old worker. The new workers must still count it against the limit of two.
-	p.model.Settings.HSTS.MaxAge += time.Second // changes nginx.conf, so that the new workers can be told from the old ones
+	p.model.Settings.HSTS.MaxAge += time.Second // p.reload can recognize the new workers only if nginx.conf has changed
 	p.reload()
-	p.waitInFlight(1)
+	p.waitInFlight(1) // waits until nginx counts one request in flight
 	peer.setBehavior(peerHoldsRequests)
 	held = append(held, p.sendAsync(defaultRequest()))
 	p.waitHeld(peer, 2)
@@ -154,12 +153,12 @@ func TestClockJumps(t *testing.T) {
 	for i, jump := range []time.Duration{24 * time.Hour, -48 * time.Hour, time.Hour} {
 		held := p.sendAsync(defaultRequest())
 		p.waitHeld(peer, 1)
-		// Abandon a push after the first of two parts. The part holds one arbitrary record.
+		// Abandon a push: send part 1 of 2, which holds one arbitrary record, and never send part 2.
 		p.revision++
-		begun := p.mustCallControl(http.MethodPut, "/v1/state", pushHeaders(p.revision, "*", "1/2"),
+		firstPart := p.mustCallControl(http.MethodPut, "/v1/state", pushHeaders(p.revision, "*", "1/2"),
 			encodeRecords([]luastate.Record{{Op: luastate.OpBody, Key: strings.Repeat("0", 32), Value: []byte("{}")}}))
-		if begun.Status != http.StatusAccepted {
-			t.Fatalf("%d %s", begun.Status, begun.Body)
+		if firstPart.Status != http.StatusAccepted {
+			t.Fatalf("%d %s", firstPart.Status, firstPart.Body)
 		}
 		clock.Jump(t, jump)
 		peer.release()
@@ -174,7 +173,7 @@ func TestClockJumps(t *testing.T) {
 			}
 			return nil
 		})
-		p.awaitRequestCount(i + 1)
+		p.awaitRequestCount(i + 1) // each round has sent one request
 		durations := p.metrics()["headgate_proxy_request_duration_seconds"].GetMetric()[0].GetHistogram()
 		t.Log(jump, durations.GetSampleSum())
 		if got := durations.GetSampleSum(); got < previousSum {
@@ -188,6 +187,7 @@ func TestClockJumps(t *testing.T) {
 func TestClockJumpsDoNotAffectEjection(t *testing.T) {
 	clock := useFakeWallClock(t)
 	good, bad := startFakePeer(t, peerResponds), startFakePeer(t, peerResets)
+	// One failure ejects a peer for two minutes, which outlasts the test.
 	eject := model.Ejection{Failures: 1, Base: product.WaitTimeout, Max: product.WaitTimeout}
 	p := serveUpstream(t, &model.Upstream{Peers: modelPeers(good, bad), Ejection: eject}, nil)
 	for bad.requests.Load() == 0 {
@@ -196,7 +196,7 @@ func TestClockJumpsDoNotAffectEjection(t *testing.T) {
 	for _, jump := range []time.Duration{20 * time.Hour, -48 * time.Hour} {
 		clock.Jump(t, jump)
 		oldWorkers := p.workerPIDs()
-		p.model.Settings.WorkerConnections++
+		p.model.Settings.WorkerConnections++ // an arbitrary change of nginx.conf, for the reload
 		p.reload()
 		p.awaitWorkersExit(oldWorkers)
 		for range 8 {

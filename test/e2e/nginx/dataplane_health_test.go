@@ -9,13 +9,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// In these tests, a peer is an endpoint of a backend. The proxy ejects a failing peer, which means that it sends no requests there for a
-// while.
-//   - serveUpstream starts nginx with two workers, and routes a.test to an upstream. Its last argument is nil for the default route, which
-//     retries a reset connection on another peer. The client then still gets 200.
-//   - p.onWorker(pid, f) pauses the other worker while f runs.
-//   - p.peerReport() returns the proxy's view of the peers. Its field Panic is set if the balancer ignores the ejections.
-//   - In model.Ejection, Failures is the number of consecutive failures that eject a peer, and Base is the duration of the first ejection.
+// These tests run nginx with two workers in front of fake backend endpoints (peers). The proxy ejects a failing peer, which means that it
+// sends no requests there for a while.
 
 // defaultRequest returns a GET request for http://a.test/.
 func defaultRequest() testRequest { return testRequest{host: "a.test", path: "/"} }
@@ -24,9 +19,12 @@ func defaultRequest() testRequest { return testRequest{host: "a.test", path: "/"
 func TestEjectionIsSharedBetweenWorkers(t *testing.T) {
 	t.Parallel()
 	good, bad := startFakePeer(t, peerResponds), startFakePeer(t, peerResponds)
+	// serveUpstream routes a.test to this upstream. nil leaves the route at its defaults, so a request that is reset is retried on the other
+	// peer, and the client still gets 200.
 	p := serveUpstream(t, &model.Upstream{Peers: modelPeers(good, bad)}, nil)
 	workers := p.workerPIDs()
-	for _, w := range workers { // let both workers use both peers while they are healthy
+	// Let both workers use both peers while they are healthy. onWorker pauses the other worker, so that w gets the requests.
+	for _, w := range workers {
 		p.onWorker(w, func() {
 			p.send(defaultRequest())
 			p.send(defaultRequest())
@@ -58,6 +56,7 @@ func TestEjectionIsSharedBetweenWorkers(t *testing.T) {
 	if n := bad.requests.Load(); n != tries {
 		t.Errorf("the other worker sent it %d more", n-tries)
 	}
+	// peerReport is the proxy's view of the peers. Panic would mean that the balancer ignores the ejections.
 	if s := p.peerReport(); s.ejected() != 1 || s.Panic {
 		t.Errorf("%+v", s)
 	}
@@ -71,6 +70,7 @@ func TestEjectionIsSharedBetweenWorkers(t *testing.T) {
 func TestEjectedPeerReturns(t *testing.T) {
 	t.Parallel()
 	good, bad := startFakePeer(t, peerResponds), startFakePeer(t, peerResets)
+	// One failure ejects a peer, for 300 ms.
 	p := serveUpstream(t, &model.Upstream{
 		Peers: modelPeers(good, bad), Ejection: model.Ejection{Failures: 1, Base: 300 * time.Millisecond},
 	}, nil)
@@ -179,7 +179,7 @@ func TestDownPeers(t *testing.T) {
 			t.Errorf("all are down: %d", got.Status)
 		}
 	}
-	// The peer "up" already had 8 requests from the first round.
+	// The peer "up" has received all 8 requests of the first loop, so a count of 8 means that it got none in the second.
 	if down.requests.Load() == 0 || up.requests.Load() == 8 {
 		t.Error("both peers should get requests when both are down")
 	}
@@ -215,7 +215,7 @@ func TestSlowStart(t *testing.T) {
 	p.eventually("the new peer has its full share", func() error {
 		p.send(defaultRequest())
 		for _, peer := range p.peerReport().Peers {
-			if peer.Share != 1 {
+			if peer.Share != 1 { // Share is the fraction of its weight that the peer has reached
 				return fmt.Errorf("%+v", peer)
 			}
 		}

@@ -11,13 +11,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// This file tests the limits on concurrent requests, for one peer (a backend endpoint) and for a whole upstream. The proxy runs two
-// nginx workers, and the fake peers hold each request open until the test releases it.
-//
-// serveUpstream starts nginx with one route to the given upstream. p.onWorker(pid, f) pauses the other worker while f runs, so that the
-// chosen worker handles all requests. peer.release() responds only to the requests that the peer holds at that moment.
-// A test that kills a worker adds it to p.killedPIDs, so that nginx's alert about it does not fail the test.
-// In model.Limits, PeerRequests is the limit for one peer, and Requests is the limit for the whole upstream.
+// This file tests the limits on concurrent requests. Limits.PeerRequests applies to each peer (backend endpoint), and Limits.Requests to a
+// whole upstream. The tests run nginx with two workers, in front of fake peers that hold each request open until the test releases it.
 
 // waitInFlight waits until the proxy reports exactly n requests in flight to the peers.
 func (p *testProxy) waitInFlight(n int) {
@@ -55,9 +50,10 @@ func expectStatuses(t *testing.T, pending []<-chan asyncResult, status int) {
 func TestPeerLimit(t *testing.T) {
 	t.Parallel()
 	peers := []*fakePeer{startFakePeer(t, peerHoldsRequests), startFakePeer(t, peerHoldsRequests)}
+	// serveUpstream starts nginx with one route, which leads to this upstream.
 	p := serveUpstream(t, &model.Upstream{Peers: modelPeers(peers...), Limits: model.Limits{PeerRequests: 2}}, nil)
 	var held []<-chan asyncResult
-	// Send two requests through each worker. The four requests fill both peers.
+	// Send two requests through each worker, which fills both peers. onWorker pauses the other worker, so that w gets the request.
 	for i, w := range append(p.workerPIDs(), p.workerPIDs()...) {
 		p.onWorker(w, func() {
 			held = append(held, p.sendAsync(defaultRequest()))
@@ -78,6 +74,7 @@ func TestPeerLimit(t *testing.T) {
 		})
 	}
 	p.waitInFlight(4)
+	// release makes a peer respond to the requests that it holds at this moment. It holds later requests again.
 	peers[0].release()
 	peers[1].release()
 	expectStatuses(t, held, 200)
@@ -228,7 +225,7 @@ func TestKilledWorkerLeaksNothing(t *testing.T) {
 	if got := p.send(defaultRequest()); got.Status != 503 {
 		t.Fatalf("a fourth request: %d", got.Status)
 	}
-	p.killedPIDs = append(p.killedPIDs, workers[0])
+	p.killedPIDs = append(p.killedPIDs, workers[0]) // nginx's alert about this worker must not fail the test
 	product.Must(t, syscall.Kill(workers[0], syscall.SIGKILL))
 	for _, d := range onKilledWorker {
 		if got := <-d; got.err == nil {
@@ -335,7 +332,7 @@ func TestReloadKeepsCounting(t *testing.T) {
 	p := serveUpstream(t, &u, nil)
 	held := []<-chan asyncResult{p.sendAsync(defaultRequest())}
 	p.waitHeld(peer, 1)
-	p.model.Settings.HSTS.MaxAge += time.Second // changes nginx.conf, so that the new workers can be told from the old ones
+	p.model.Settings.HSTS.MaxAge += time.Second // p.reload can recognize the new workers only if nginx.conf has changed
 	p.reload()
 	p.waitInFlight(1)
 	held = append(held, p.sendAsync(defaultRequest()))
@@ -349,9 +346,9 @@ func TestReloadKeepsCounting(t *testing.T) {
 	peer.setBehavior(peerResponds)
 
 	// Add the peer that resets connections, and send requests until it has failed once and is ejected.
-	both := u
-	both.Peers = modelPeers(peer, bad)
-	p.setUpstream(&both)
+	withFailingPeer := u
+	withFailingPeer.Peers = modelPeers(peer, bad)
+	p.setUpstream(&withFailingPeer)
 	for bad.requests.Load() == 0 {
 		p.send(defaultRequest())
 	}

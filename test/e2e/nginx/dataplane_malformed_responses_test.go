@@ -100,7 +100,8 @@ func replyWith(text string, keepOpen bool) rawHandler {
 // malformedCase describes a peer that violates HTTP, and the expected outcome of two pipelined requests to it.
 type malformedCase struct {
 	handler rawHandler
-	// wantResponses lists the client's responses as "<status> <body>". "broken" stands for an incomplete response.
+	// wantResponses lists what the client reads, such as "200 ok, 200 ok". "broken" stands for a response that is incomplete or cannot be
+	// parsed. The client reads nothing after it.
 	wantResponses string
 	// wantCounts is the number of requests per status in the metrics.
 	wantCounts   map[int]int
@@ -169,7 +170,8 @@ func malformedCases() map[string]malformedCase {
 			wantCounts: map[int]int{502: 2}, wantFailures: 2,
 			wantLog: "upstream sent invalid header",
 		},
-		// nginx treats a response that is not HTTP/1 as HTTP/0.9, which has no status line, and records it as status 9.
+		// nginx treats a response that is not HTTP/1 as HTTP/0.9, which has no status line, and records it as status 9. It handles both requests,
+		// but the client already fails to parse the first response.
 		"no HTTP": {
 			handler: replyWith("hello\r\n\r\n", thenClose), wantResponses: "broken", wantCounts: map[int]int{9: 2}, wantFailures: 2,
 			wantLog: "upstream sent no valid HTTP/1.0 header",
@@ -262,7 +264,8 @@ func (p *testProxy) sendPipelined(t *testing.T, host string) []string {
 	r := bufio.NewReader(conn)
 	for {
 		res, err := http.ReadResponse(r, nil)
-		if errors.Is(err, io.ErrUnexpectedEOF) && len(got) > 0 { // the connection was closed after the last response
+		// ReadResponse returns this error also for the normal end of the connection, after the last response.
+		if errors.Is(err, io.ErrUnexpectedEOF) && len(got) > 0 {
 			return got
 		}
 		if err != nil {
@@ -280,9 +283,10 @@ func (p *testProxy) sendPipelined(t *testing.T, host string) []string {
 	}
 }
 
-// unframedResponses returns responses whose status is not a valid final status (RFC 9110, section 15). By default, nginx passes on the
-// bytes after such a head without marking where they end ("unframed"). Most of these responses contain a second, complete response, with
-// the body "smuggled". A client could take that for the response to its next request.
+// unframedResponses returns responses without a valid final status (RFC 9110, section 15). They are "unframed" because nginx, by default,
+// passes on everything that follows their head, without telling the client where it ends.
+//
+// In most of them, a second response with the body "smuggled" follows. A client could take that for the response to its next request.
 func unframedResponses(t *testing.T) map[string]string {
 	t.Helper()
 	const smuggled = "HTTP/1.1 200 OK\r\nContent-Length: 8\r\n\r\nsmuggled"
@@ -304,9 +308,8 @@ func unframedResponses(t *testing.T) map[string]string {
 	return texts
 }
 
-// In strict mode (StrictAnswers), the proxy replaces an unframed response with 502 and closes the connection. If nginx has taken the
-// response for HTTP/0.9, it can send no status line, and so only closes the connection. The metrics count the 502, and the error log names
-// the peer. Unusual but well-framed responses still pass.
+// In strict mode (StrictAnswers), the client gets 502 instead of an unframed response, and its connection is closed. The metrics count the
+// 502, and the error log names the peer.
 func TestStrictModeRejectsUnframedResponses(t *testing.T) {
 	t.Parallel()
 	settings := defaultSettings()
@@ -355,7 +358,8 @@ func TestStrictModeRejectsUnframedResponses(t *testing.T) {
 					t.Errorf("the client read %q, want both responses", got)
 				}
 				return
-			case name == "no HTTP" || strings.HasSuffix(name, "digits"): // nginx takes these for HTTP/0.9, which has no headers
+			// nginx takes these responses for HTTP/0.9, which has no status line. So it cannot send a 502, and only closes the connection.
+			case name == "no HTTP" || strings.HasSuffix(name, "digits"):
 				if got != "" {
 					t.Errorf("the client read %q, want the end of the connection", got)
 				}
@@ -443,8 +447,8 @@ func TestLateContinue(t *testing.T) {
 }
 
 // A request tries only a limited number of peers, because trying hundreds that refuse connections would block the worker for seconds. The
-// route's three tries are not that limit: the first eight refused connections do not count as tries. maxAttempts leaves some room above the
-// sum.
+// route allows three tries, and the first eight refused connections do not count as tries. That makes 11 attempts, and maxAttempts adds
+// some tolerance.
 func TestManyPeersThatRefuse(t *testing.T) {
 	t.Parallel()
 	const peerCount, maxAttempts = 500, 16

@@ -139,11 +139,12 @@ func TestMetrics(t *testing.T) {
 		send(1, testRequest{host: fmt.Sprintf("h%d.wild.test", i), path: "/"})
 		send(1, testRequest{host: fmt.Sprintf("h%d.unknown.test", i), path: "/"})
 	}
-	p.sendRaw("GET /a b HTTP/1.1\r\nHost: a.test\r\nConnection: close\r\n\r\n")
+	p.sendRaw("GET /a b HTTP/1.1\r\nHost: a.test\r\nConnection: close\r\n\r\n") // the space makes the request line malformed
 	sent++
 	families := p.awaitRequestCount(sent)
-	// labelFormat returns a format string for a key of valuesByLabels. The caller fills in the method and the status. For a request that has
-	// matched no route, pass "" as ingress and service, which also empties the labels kind and port.
+	// labelFormat returns the labels of a series, with placeholders for the method and the status. For ("a.test", "d/one", "a") that is
+	//   host=a.test,ingress=d/one,kind=Ingress,method=%s,port=80,service=a,status=%d
+	// For a request that has matched no route, pass "" as ingress and service. The labels kind and port are then empty too.
 	labelFormat := func(host, ingress, service string) string {
 		port := ""
 		if service == "a" {
@@ -167,8 +168,8 @@ func TestMetrics(t *testing.T) {
 	if got := valuesByLabels(families[requestsTotalMetric]); !maps.Equal(got, want) {
 		t.Errorf("counted %v\nwant %v", got, want)
 	}
-	// The Ingress "two" had four requests, two of them with a body of 5000 bytes. Its two histograms must count exactly four requests. Its two
-	// byte counters must have at least the given values.
+	// The Ingress "two" has had four requests, two of them with a body of 5000 bytes. For the byte counters, the values below are lower
+	// bounds. For the duration histograms, they are the exact number of requests.
 	labelsOfIngressTwo := "host=a.test,ingress=d/two,kind=Ingress,port=80,service=a"
 	for name, minimum := range map[string]float64{
 		"headgate_proxy_received_bytes_total": 10_000, "headgate_proxy_sent_bytes_total": 1000,
@@ -345,9 +346,9 @@ func TestWebSocketMetrics(t *testing.T) {
 	}
 }
 
-// `headgate explain` sends simulated requests through a separate socket. The proxy stores the state of a request under the request's memory
-// address, and nginx reuses those addresses. A later real request must not inherit the state of a simulated one. The test would notice that
-// as a wrong number of open WebSockets.
+// `headgate explain` sends simulated requests to nginx, through a separate socket. A later real request must not inherit the state of a
+// simulated one. That could happen, because the proxy stores a request's state under its memory address, and nginx reuses those addresses.
+// Inherited state would show as a wrong number of open WebSockets.
 func TestExplainRequestsLeaveNoStateBehind(t *testing.T) {
 	t.Parallel()
 	settings := defaultSettings()
@@ -371,7 +372,8 @@ func TestExplainRequestsLeaveNoStateBehind(t *testing.T) {
 	for range 3 {
 		sendRaw("tcp", p.http.String(), "GET /x HTTP/1.1\r\nHost: a.test\r\n"+upgrade)
 	}
-	// With three WebSockets open, send simulated requests, and then real upgrade requests for an unknown host, which open no WebSocket.
+	// Three WebSockets are open. Send simulated requests, and then real upgrade requests for an unknown host. Neither kind opens a WebSocket,
+	// so the number must stay at 3.
 	const times = 10
 	for range times {
 		// The explain socket expects a PROXY protocol header with the simulated client's address.
@@ -410,6 +412,7 @@ func TestScrapeOfManyHosts_Integration(t *testing.T) {
 		if n := strings.Count(response.Body, "#route\t"); n < hosts { // the compact report has one such line for each route
 			return fmt.Errorf("%d hosts", n)
 		}
+		// The report's last line must say that no count was dropped.
 		if !strings.HasSuffix(response.Body, "\nheadgate_proxy_metrics_dropped_total 0\n") {
 			return fmt.Errorf("...%s", response.Body[len(response.Body)-200:])
 		}

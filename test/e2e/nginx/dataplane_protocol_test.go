@@ -19,12 +19,8 @@ import (
 	"headgate/test/kit/httpclient"
 )
 
-// This file tests the protocols between nginx and its backends (peers). A route's Profile holds the settings that are fixed in
-// nginx.conf, such as the protocol and buffer sizes. An Identity holds the TLS settings for a backend: CA, name and client
-// certificate. Its flag ServerName makes nginx send that name as SNI.
-//
-// startRecordingBackend(t, tlsConfig, handler) starts a backend that records each request and its connection. A nil tlsConfig means
-// cleartext, and a nil handler echoes the request. Upstream IDs such as "d/clear/80" have the form namespace/Service/port.
+// This file tests the protocols between nginx and its backends (peers). A route's Profile holds the settings that are fixed in nginx.conf,
+// such as the protocol and the buffer sizes. Upstream IDs such as "d/clear/80" have the form namespace/Service/port.
 
 // serveGRPCEcho echoes each message of a gRPC stream, and ends with trailers. The header X-Saw summarizes the request.
 func serveGRPCEcho(w http.ResponseWriter, r *http.Request) {
@@ -93,13 +89,17 @@ func callGRPCEcho(t *testing.T, p *testProxy, host, path string, messages ...str
 	return res
 }
 
-// gRPC streams must work in both directions, with metadata and trailers. The backends use cleartext HTTP/2 (clear.Service), verified
-// TLS (secure.Service) and unverified TLS (blind.Service).
+// gRPC streams must work in both directions, with metadata and trailers. Each route connects to its backend in another way:
+//   - /clear.Service uses cleartext HTTP/2.
+//   - /secure.Service uses TLS, and verifies the backend's certificate.
+//   - /blind.Service uses TLS without verification.
 func TestGRPC(t *testing.T) {
 	t.Parallel()
 	ca := newTestCA(t, "grpc")
+	// These backends record each request and its connection. The second argument is their TLS configuration, or nil for cleartext.
 	cleartext := startRecordingBackend(t, nil, serveGRPCEcho)
 	secure := startRecordingBackend(t, &tls.Config{Certificates: []tls.Certificate{ca.keyPair("grpc.internal")}}, serveGRPCEcho)
+	// An Identity holds nginx's TLS settings for a backend. The flag ServerName makes nginx send Name as the SNI.
 	id := &model.Identity{ID: "0123456789ab", CA: ca.pem, Verify: true, Name: "grpc.internal", ServerName: true}
 	p := startProxyWithModel(t, defaultSettings(), model.Model{
 		Identities: []*model.Identity{id},
@@ -139,6 +139,7 @@ func TestGRPC(t *testing.T) {
 func TestHTTPSBackends(t *testing.T) {
 	t.Parallel()
 	backendCA, otherCA := newTestCA(t, "good"), newTestCA(t, "other")
+	// With nil as its handler, a backend echoes the request.
 	ordinary := startRecordingBackend(t, &tls.Config{Certificates: []tls.Certificate{backendCA.keyPair("api.internal")}}, nil)
 	needsClientCert := startRecordingBackend(t, &tls.Config{
 		Certificates: []tls.Certificate{backendCA.keyPair("api.internal")}, ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: otherCA.pool(),
@@ -167,10 +168,10 @@ func TestHTTPSBackends(t *testing.T) {
 	route := func(path string, upstream model.UpstreamID, id model.IdentityID) *model.Route {
 		return routeWithProfile(path, upstream, model.Profile{Protocol: model.ProtocolHTTPS, Identity: id})
 	}
-	// Each route is one case: a path, a backend and an identity. All three upstreams use TLS:
-	//   - "d/plain/443" is the backend `ordinary`.
-	//   - "d/strict/443" is needsClientCert.
-	//   - "d/only13/443" is tls13Only, so the identity tls12Only cannot connect to it.
+	// Each route is one case: a path, an upstream and an identity. All three upstreams use TLS:
+	//   - "d/plain/443" is the backend `ordinary`, which has no special requirements.
+	//   - "d/strict/443" is the backend needsClientCert.
+	//   - "d/only13/443" is the backend tls13Only, so the identity tls12Only cannot connect to it.
 	h := newHost("t.test",
 		route("/verified", "d/plain/443", verified),
 		route("/ca", "d/plain/443", wrongCA),
@@ -227,7 +228,8 @@ func TestIdentitiesShareNoConnection(t *testing.T) {
 	h := newHost("k.test")
 	type connectionDetails struct{ protocol, sni, clientName string }
 	want := map[string]connectionDetails{} // the connection that the backend must see for each path
-	// addRoute adds a route to h, and its expected connection to want. id may be nil. Otherwise, addRoute gives it an ID and adds it to m.
+	// addRoute adds a route to the host h, and records in want which connection the backend must see for it. If id is not nil, it also
+	// registers that identity in the model m.
 	addRoute := func(path string, upstream model.UpstreamID, protocol model.Protocol, id *model.Identity) {
 		profile := model.Profile{Protocol: protocol}
 		expected := connectionDetails{protocol: "HTTP/1.1"}
@@ -291,6 +293,7 @@ func TestIdentitiesShareNoConnection(t *testing.T) {
 		}
 		connsByPath[c.path][c.conn] = true
 	}
+	// Each route must have reused its connections. Two connections for its ten requests are tolerated.
 	for path := range want {
 		if n := len(connsByPath[path]); n == 0 || n > 2 {
 			t.Errorf("%s: %d connections for %d requests", path, n, rounds)
@@ -495,12 +498,7 @@ func TestXAccelRedirectIsIgnored(t *testing.T) {
 	}
 }
 
-// BufferSize, in KiB, limits the size of the response headers. The backends respond with a given number of cookies of 4 KiB each.
-//   - 4 cookies (16 KiB) must pass with every protocol.
-//   - They must also pass with BufferSize 8, although that is only 8 KiB. Users set that value to raise a smaller default, so headgate
-//     never lets it lower its own, larger default.
-//   - 10 cookies (40 KiB) need a larger buffer than the default.
-//   - A BufferSize of up to 4 KiB is used as it is, so it cannot hold even one cookie.
+// The response headers must fit into one buffer, or the client gets 502. The backends respond with a given number of cookies of 4 KiB each.
 func TestBuffersHoldLargeHeaders(t *testing.T) {
 	t.Parallel()
 	const cookieSize = 4 << 10
@@ -514,12 +512,13 @@ func TestBuffersHoldLargeHeaders(t *testing.T) {
 		Upstreams: sorted.Of(upstreamAt("d/a/80", startRecordingBackend(t, nil, cookies).address),
 			upstreamAt("d/php/80", startFastCGIBackend(t, cookies))),
 		Hosts: []*model.Host{newHost("b.test",
-			routeWithProfile("/default", "d/a/80", model.Profile{}),
+			routeWithProfile("/default", "d/a/80", model.Profile{}), // the default buffer has 32 KiB
+			// BufferSize is in KiB. Users who set 8 want more than ingress-nginx's default of 4, so headgate raises that value to its own 32.
 			routeWithProfile("/stored", "d/a/80", model.Profile{Buffering: true, BufferSize: 8, Buffers: 2, BusyBuffers: 8}),
 			routeWithProfile("/grpc", "d/a/80", model.Profile{Protocol: model.ProtocolGRPC}),
 			routeWithProfile("/fastcgi", "d/php/80", model.Profile{Protocol: model.ProtocolFastCGI}),
 			routeWithProfile("/large", "d/a/80", model.Profile{BufferSize: 64}),
-			routeWithProfile("/small", "d/a/80", model.Profile{BufferSize: 4}),
+			routeWithProfile("/small", "d/a/80", model.Profile{BufferSize: 4}), // up to 4 KiB is not raised, so not even one cookie fits
 		)},
 	})
 	for _, c := range []struct {

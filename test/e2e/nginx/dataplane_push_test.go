@@ -24,18 +24,11 @@ import (
 	"headgate/test/kit/product"
 )
 
-// This file tests pushes, by which the daemon updates the running nginx without a reload. A push is a list of records, which is sent to PUT
-// /v1/state in one or more parts. A body record stores an object under its hash. A pointer record gives that hash a name, such as
-// "host/a.test". A revision record commits the push.
-//
-// The arguments of pushHeaders are the new revision, the revision that the proxy must currently have, and the part, such as "1/3". Most
-// tests start with a proxy at revision 1.
-//
-// startProxyWithHosts starts nginx, and an echo backend as the upstream "d/a/80". A test changes the desired state in p.model.
-// p.push() then sends the changes, while p.diffRecords(revision) only returns their records. encodeInParts(records, size) splits records
-// into parts of about size bytes. The proxy responds with 202 to each part except the last, which gets 200.
-//
-// The state log is a file of earlier pushes, from which a starting nginx restores its state without the daemon.
+// This file tests pushes, by which the daemon updates the running nginx without a reload. A push is a list of records, and is sent to PUT
+// /v1/state in one or more parts. For example, three records add the host a.test:
+//  1. A body record stores the host's JSON under its hash.
+//  2. A pointer record maps the name "host/a.test" to that hash.
+//  3. A revision record commits the push.
 
 // errorCode returns the field "error" of a response from the control socket.
 func errorCode(response httpclient.Response) string {
@@ -46,6 +39,7 @@ func errorCode(response httpclient.Response) string {
 
 func TestInvalidPushesAreRejected(t *testing.T) {
 	t.Parallel()
+	// startProxyWithHosts starts nginx and an echo backend, the upstream "d/a/80". It pushes the hosts as revision 1.
 	p, _ := startProxyWithHosts(t, defaultSettings(), newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
 	commit := func(n string) []byte {
 		return encodeRecords([]luastate.Record{{Op: luastate.OpRevision, Value: []byte(n)}})
@@ -60,7 +54,8 @@ func TestInvalidPushesAreRejected(t *testing.T) {
 		header map[string]string
 		body   []byte
 		status int
-		// The error code: "stale" is an old revision, "base" a wrong starting revision, and "record" a malformed push.
+		// reason is the error code in the response. "stale" means that the new revision is not newer than the proxy's. "base" means that the push
+		// does not continue from the proxy's state. "record" means that the push is malformed.
 		reason string
 	}{
 		// For example, pushHeaders(9, "1", "2/3") describes part 2 of 3 of a push from revision 1 to revision 9.
@@ -77,7 +72,7 @@ func TestInvalidPushesAreRejected(t *testing.T) {
 		{"a record that is cut short", pushHeaders(9, "1", "1/1"), commit("9")[:6], 400, "record"},
 		{"a pointer to nothing", pushHeaders(9, "1", "1/1"), append(danglingPointer, commit("9")...), 400, "record"},
 		{
-			// A pointer must name an object, such as "host/a.test". "boot" is not such a name.
+			// The key of a pointer must name an object, such as "host/a.test". The proxy keeps its own data under "boot".
 			"a foreign key", pushHeaders(9, "1", "1/1"),
 			encodeRecords([]luastate.Record{{Op: luastate.OpPointer, Key: "boot", Value: []byte(strings.Repeat("0", 32))}}), 400, "record",
 		},
@@ -108,11 +103,14 @@ func TestInterruptedPush(t *testing.T) {
 	t.Parallel()
 	p, _ := startProxyWithHosts(t, defaultSettings(), newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
 	p.model.Hosts = append(p.model.Hosts, newHost("b.test", newRoute(model.PathPrefix, "/", "d/a/80")))
-	parts := encodeInParts(p.diffRecords(2), 1) // the tiny size gives each record its own part
+	// diffRecords(2) returns the records that bring the proxy to p.model, as revision 2. With a part size of 1 byte, each record gets its own
+	// part.
+	parts := encodeInParts(p.diffRecords(2), 1)
 	if len(parts) < 3 {
 		t.Fatalf("%d parts", len(parts))
 	}
 	n := len(parts)
+	// The proxy responds with 202 to each part except the last, which gets 200.
 	first := p.mustCallControl(http.MethodPut, "/v1/state", pushHeaders(2, "1", fmt.Sprintf("1/%d", n)), parts[0])
 	if first.Status != http.StatusAccepted {
 		t.Fatalf("first part: %d %s", first.Status, first.Body)
@@ -188,7 +186,8 @@ func TestPushBeyondSharedMemoryIsRejected(t *testing.T) {
 	if got := p.get("a.test", "/"); got.Status != 200 {
 		t.Errorf("the old state: %d", got.Status)
 	}
-	// A reload with a larger size creates a new, empty shared dict. nginx must refill it from the state log on disk.
+	// Raising the size takes a reload, which creates a new, empty shared dict. nginx must refill that dict from the state log, a file of
+	// earlier pushes. The daemon normally writes the file. Here the test writes it, with revision 1.
 	p.model.Hosts = originalHosts
 	p.writeLog(1, p.fullRecords(1))
 	p.model.Settings.StateMemoryBytes = 8 << 20
@@ -234,14 +233,14 @@ func encodeLogBatch(flags uint32, revision uint64, payload []byte) []byte {
 	return append(binary.BigEndian.AppendUint32(b, crc), payload...)
 }
 
-// encodeLogPush encodes a push as batches of the state log. The flag 1 marks its last batch.
+// encodeLogPush encodes a push for the state log, in batches of about 1000 bytes.
 func encodeLogPush(revision uint64, records []luastate.Record) []byte {
 	var b []byte
 	parts := encodeInParts(records, 1000)
 	for i, part := range parts {
 		flags := uint32(0)
 		if i == len(parts)-1 {
-			flags = 1
+			flags = 1 // marks the last batch of the push
 		}
 		b = append(b, encodeLogBatch(flags, revision, part)...)
 	}
@@ -262,9 +261,9 @@ func TestStateLog(t *testing.T) {
 	full := p.fullRecords(5)
 	p.model.Hosts = append(p.model.Hosts, newHost("b.test", newRoute(model.PathPrefix, "/", "d/a/80")))
 	schema := full[:1] // in the log, each push starts with a record that holds the schema version
-	delta := slices.Concat(schema, p.diffRecords(6))
+	secondPushRecords := slices.Concat(schema, p.diffRecords(6))
 	firstPush := append([]byte("HGSTATE1"), encodeLogPush(5, full)...) // every log starts with these eight magic bytes
-	bothPushes := slices.Concat(firstPush, encodeLogPush(6, delta))
+	bothPushes := slices.Concat(firstPush, encodeLogPush(6, secondPushRecords))
 	unfinishedPush := encodeLogBatch(0, 6, encodeRecords(schema)) // no batch is marked as the last
 	corrupted := slices.Clone(bothPushes)
 	corrupted[len(corrupted)-1] ^= 1
@@ -495,9 +494,8 @@ func TestPeersGoneAtPick(t *testing.T) {
 	}
 }
 
-// Deletions can arrive in a later part than the commit. Requests between the two parts make the workers cache the hosts that are about to
-// be deleted. Once the push is acknowledged, those hosts must be gone all the same, whether they matched by name, by wildcard or as the
-// default host.
+// This push commits in its first part, and deletes three hosts in its second. Requests between the two parts make the workers cache those
+// hosts. Once the second part is acknowledged, the workers must no longer serve the hosts from that cache.
 func TestDeletesInALaterPart(t *testing.T) {
 	t.Parallel()
 	p, _ := startProxyWithHosts(t, defaultSettings(), newHost("", newRoute(model.PathPrefix, "/", "d/a/80")),

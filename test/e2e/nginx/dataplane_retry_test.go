@@ -15,10 +15,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// These tests run a real nginx with two workers in front of fake backends ("peers"), which count their requests.
-// serveUpstream(t, upstream, editRoute, profiles...) starts that nginx with one route, which sends a.test to the upstream. editRoute may
-// be nil. A profile is a set of nginx proxy settings, and must be listed if the route uses it. p.onWorker pauses the other worker, so that
-// all requests use the same pool of keep-alive connections.
+// These tests run a real nginx with two workers in front of fake backends ("peers"), which count their requests. serveUpstream starts that
+// nginx with one route, from a.test to the given upstream. Its third argument is a function that edits the route, or nil.
 
 // withShortTimeouts returns a route option for backends (peers) that never respond. tries is the maximum number of attempts.
 func withShortTimeouts(tries int) func(*model.Route) {
@@ -47,7 +45,7 @@ func unrestrictedUpstream(peers ...model.Peer) *model.Upstream {
 // may have received. RetryNonIdempotent lifts that exception.
 func TestRetries(t *testing.T) {
 	t.Parallel()
-	resend := model.Profile{RetryNonIdempotent: true}
+	resend := model.Profile{RetryNonIdempotent: true} // a profile holds the settings of a route that go into nginx.conf
 	for name, c := range map[string]struct {
 		behavior  peerBehavior
 		refuses   bool // the bad peer refuses connections
@@ -78,7 +76,7 @@ func TestRetries(t *testing.T) {
 					r.Timeouts.Read = time.Second // long enough for the good peer, even on a busy machine
 				}
 				r.Profile = c.profile
-			}, resend)
+			}, resend) // puts this profile into nginx.conf, so that the route can use it
 			statuses := map[int]int64{}
 			for range 8 {
 				r := testRequest{host: "a.test", path: "/", method: c.method}
@@ -232,7 +230,8 @@ func TestRetryAfterPeerClosesKeepAliveConnection(t *testing.T) {
 	t.Parallel()
 	peer := startFakePeer(t, peerResponds)
 	p := serveUpstream(t, &model.Upstream{Peers: modelPeers(peer)}, nil)
-	p.awaitRetryProbe()
+	p.awaitRetryProbe() // after its start, nginx needs a moment until it can make this kind of retry
+	// Each worker has its own pool of keep-alive connections. onWorker pauses the other worker, so that both requests use the same pool.
 	for _, w := range p.workerPIDs() {
 		p.onWorker(w, func() {
 			if got := p.send(defaultRequest()); got.Status != 200 {
@@ -253,8 +252,9 @@ func TestRetryAfterPeerClosesKeepAliveConnection(t *testing.T) {
 	}
 }
 
-// A healthy peer can lose all its keep-alive connections at once, for example when a firewall restarts. The next request must succeed
-// even with a tiny retry budget and a single attempt, and the peer must not be ejected.
+// A healthy peer can lose all its keep-alive connections at once, for example when a firewall restarts. An attempt on such a dead
+// connection must count neither against the route's attempts nor against the retry budget. So the next request must succeed, although only
+// one attempt and a tiny budget are configured. The peer must not be ejected.
 func TestManyDroppedConnections(t *testing.T) {
 	t.Parallel()
 	const poolSize = 12
@@ -273,7 +273,7 @@ func TestManyDroppedConnections(t *testing.T) {
 		peer.setBehavior(peerResponds)
 		peer.release()
 		expectStatuses(t, held, 200)
-		peer.connectionEpoch.Add(1) // the peer now drops every older connection
+		peer.connectionEpoch.Add(1) // makes the peer reset each existing connection when the next request arrives on it
 		if got := p.send(defaultRequest()); got.Status != 200 {
 			t.Errorf("after the peer dropped %d kept connections: %d", poolSize, got.Status)
 		}
@@ -283,12 +283,10 @@ func TestManyDroppedConnections(t *testing.T) {
 	}
 }
 
-// awaitRetryProbe waits until the workers can retry a request whose keep-alive connection was closed. nginx normally makes that retry by
-// itself. In some builds it does not, and headgate's Lua code must ask for it. Each worker finds out which build it has, with a probe
-// against an internal server at retry.sock. This function sends the same probe until it has a result:
-//   - If the header Tries lists two attempts, nginx retries by itself, and there is nothing to wait for.
-//   - A 502 means that nginx does not retry. The function then waits until every worker has logged that finding.
-//   - Any other response means that no connection was reused yet, so the function asks again.
+// awaitRetryProbe waits until the workers can retry a request whose keep-alive connection was closed.
+//
+// Most builds of nginx make that retry by themselves. In the others, headgate's Lua code must ask for it. To find out which build it has,
+// each worker sends a probe to an internal server at retry.sock when it starts. This function sends the same probe.
 func (p *testProxy) awaitRetryProbe() {
 	p.t.Helper()
 	client := httpclient.Unix(p.dir + "/retry.sock")
@@ -297,11 +295,12 @@ func (p *testProxy) awaitRetryProbe() {
 	for {
 		r := client.Do(p.t.Context(), httpclient.Request{URL: "http://retry/ask", Via: oneWorker}).Must(p.t)
 		if strings.Contains(r.Header.Get("Tries"), ",") {
-			return
+			return // the header lists two attempts, so nginx retries by itself, and there is nothing to wait for
 		}
 		if r.Status == http.StatusBadGateway {
-			break
+			break // nginx does not retry by itself, so wait below until the workers have found that out too
 		}
+		// Any other response means that no connection has been reused yet, so ask again.
 	}
 	p.eventually("all workers have logged the result of the probe", func() error {
 		if n := strings.Count(p.errorLog(), "takes back the retry"); n < len(p.workerPIDs()) {

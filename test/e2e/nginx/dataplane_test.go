@@ -139,10 +139,10 @@ func TestHosts(t *testing.T) {
 	}
 }
 
-// Regular expressions match without regard to case. The first three routes rewrite the path to "/new/$2", "/q?was=$1" and "$1". In the
-// first table, want is the URI that the backend must receive.
+// Paths that are regular expressions match without regard to case, and their capture groups can be used in a rewrite.
 func TestRegexHost(t *testing.T) {
 	t.Parallel()
+	// In nginx's notation, these rewrites are "/new/$2", "/q?was=$1" and "$1".
 	rewrite := model.RewritePath{Parts: []model.RewritePart{{Literal: "/new/"}, {Group: 2}}}
 	query := model.RewritePath{Parts: []model.RewritePart{{Literal: "/q?was="}, {Group: 1}}}
 	bare := model.RewritePath{Parts: []model.RewritePart{{Group: 1}}}
@@ -155,6 +155,7 @@ func TestRegexHost(t *testing.T) {
 	)
 	h.Regex = true // the paths of this host are regular expressions
 	p, _ := startProxyWithHosts(t, defaultSettings(), h)
+	// want is the URI that the backend must receive.
 	for _, c := range []struct{ path, want string }{
 		{"/something", "/new/"},
 		{"/something/x/y?q=1", "/new/x/y?q=1"},
@@ -248,7 +249,7 @@ func TestUnusualRequests(t *testing.T) {
 	}
 }
 
-// The redirect to HTTPS drops the request's port and, by default, a trailing slash. An empty location means that no redirect is expected.
+// The redirect to HTTPS drops the request's port. It also drops a trailing slash, unless KeepTrailingSlash is set.
 func TestRedirects(t *testing.T) {
 	t.Parallel()
 	redirect := model.RedirectHTTPS{Status: 308}
@@ -259,6 +260,7 @@ func TestRedirects(t *testing.T) {
 		newHost("plain.test", newRoute(model.PathPrefix, "/", "d/a/80")),
 	}
 	p, _ := startProxyWithHosts(t, defaultSettings(), hosts...)
+	// An empty location means that the request must not be redirected.
 	for _, c := range []struct{ host, path, location string }{
 		{"tls.test", "/", "https://tls.test"},
 		{"tls.test:8080", "/x/?q=/", "https://tls.test/x/?q=/"},
@@ -339,6 +341,7 @@ func TestRequestHeaders(t *testing.T) {
 			}
 		}
 	}
+	// The test's client is untrusted in two ways: UseForwardedHeaders is off, or only another network is trusted.
 	for name, settings := range map[string]model.Settings{"off": defaultSettings(), "not trusted": trustOtherNetwork} {
 		t.Run(name, func(t *testing.T) {
 			p, _ := startProxyWithHosts(t, settings, redirecting, plain)
@@ -392,11 +395,11 @@ func TestRequestHeaders(t *testing.T) {
 	})
 }
 
-// A route has two limits for the request body. MaxBodyBytes is the exact limit, and 0 means none. BodyClass is that limit rounded up, for
-// example to 16 MiB. It is written into nginx.conf, so that nginx itself can stop a body of unknown length. The route "/" has newRoute's
-// limit of 1 MiB.
+// A request body that is larger than the route's MaxBodyBytes gets 413. The value 0 means no limit, and newRoute sets 1 MiB.
 func TestBodyLimits(t *testing.T) {
 	t.Parallel()
+	// BodyClass is the limit rounded up, here from 2 MiB to 16 MiB. It goes into nginx.conf, so that nginx itself can stop a body of unknown
+	// length.
 	big := newRoute(model.PathPrefix, "/big", "d/a/80")
 	big.MaxBodyBytes, big.Profile.BodyClass = 2<<20, model.Body16M
 	small := newRoute(model.PathPrefix, "/small", "d/a/80")
@@ -471,7 +474,9 @@ func TestUnavailable(t *testing.T) {
 func TestCertificatesBySNI(t *testing.T) {
 	t.Parallel()
 	settings := defaultSettings()
-	settings.WorkerProcesses = 1 // only the worker that has used a certificate keeps it when its replacement is unparsable
+	// The last step replaces a certificate by an unparsable one. Only a worker that has used the old certificate can keep it, so run one
+	// worker.
+	settings.WorkerProcesses = 1
 	p := startProxy(t, settings)
 	tlsHost := func(name model.HostName, id model.CertificateID) *model.Host {
 		return &model.Host{Name: name, TLS: true, Certificate: id}
@@ -598,8 +603,9 @@ func TestAccessLogOmitsQueryStrings(t *testing.T) {
 	p.send(testRequest{host: "a.test", path: "/login?token=s3cret", header: map[string]string{
 		"Referer": "https://x.test/page?code=s3cret", "Authorization": "Bearer s3cret", "Cookie": "id=s3cret", "X-Request-ID": "id7",
 	}})
-	// After the fields of nginx's "combined" format come the request's size and duration, the upstream and an empty alternative upstream,
-	// the backend's address, response size, duration and status, and the request ID.
+	// The line starts in nginx's "combined" format. After the user agent, it continues like this:
+	//   request size, request duration, [upstream], [alternative upstream, here empty],
+	//   backend address, backend's response size, backend's duration, backend's status, request ID
 	want := regexp.MustCompile(
 		`^127\.0\.0\.1 - - \[[^]]+\] "GET /login HTTP/1\.1" 200 \d+ "https://x\.test/page" "Go-http-client/1\.1" \d+ [\d.]+ \[d/a/80\] \[\] ` +
 			regexp.QuoteMeta(echoBackend.address.String()) + ` \d+ [\d.]+ 200 id7\n$`)

@@ -23,14 +23,9 @@ import (
 	"headgate/test/kit/product"
 )
 
-// A lab is a network with edge hosts and a test CA (Pebble). The tests use these helpers:
-//   - l.awaitCertificate(name, old, hosts...) waits until the hosts (all by default) serve the same certificate for the name, and returns
-//     it. Unless old is nil, the certificate must differ from old.
-//   - l.get(address, url) returns "STATUS BODY", and accepts only certificates from the lab's CA.
-//   - l.ca.pauseNextChallenge holds back the next request for a validation. It returns a channel that is closed when that request
-//     arrives, and a function that releases the request.
+// The tests in this file run several edge hosts in a lab, which is a network with a test CA (Pebble).
 
-// awaitPausedChallenge waits until a host asks the CA to validate a challenge. The channel comes from pauseNextChallenge.
+// awaitPausedChallenge waits until a host asks the CA to validate a challenge. reached comes from pauseNextChallenge.
 func (l *lab) awaitPausedChallenge(reached chan struct{}) {
 	l.t.Helper()
 	select {
@@ -59,7 +54,7 @@ func (h *host) restartWithoutACMEState() {
 // issue the certificate only once, and all hosts must end up serving it.
 func TestThreeHostsWithoutACluster(t *testing.T) {
 	const defaultCertLifetime = 0
-	const passToCA, dropRequest = false, true // the arguments of release, which say what happens to the paused request
+	const passToCA, dropRequest = false, true // arguments for release, below
 	l := newLab(t, defaultCertLifetime)
 	hosts := l.startHosts(3, "acme:\n  email: ops@example.com\n  ordersPerNamespace: 1000")
 	a, b, c := hosts[0], hosts[1], hosts[2]
@@ -67,6 +62,7 @@ func TestThreeHostsWithoutACluster(t *testing.T) {
 	l.MoveVIP(b.Host)
 
 	t.Log("the VIP moves after the challenge token is published, and before the CA validates it")
+	// Hold back the next request for a validation. reached is closed when that request arrives. release then passes it on or drops it.
 	reached, release := l.ca.pauseNextChallenge()
 	l.apply(ingress("shop", acmeAnnotation, "one.example.com"))
 	l.awaitPausedChallenge(reached)
@@ -74,7 +70,7 @@ func TestThreeHostsWithoutACluster(t *testing.T) {
 	// Every host must serve the token, but only for the hostname that is being validated.
 	for _, h := range hosts {
 		for host, wantToken := range map[string]bool{"one.example.com": true, "other.example.com": false} {
-			got, _, err := l.get(h.Address, "http://"+host+"/.well-known/acme-challenge/"+challenge.Token)
+			got, _, err := l.get(h.Address, "http://"+host+"/.well-known/acme-challenge/"+challenge.Token) // returns "STATUS BODY"
 			if (got == "200 "+challenge.KeyAuthorization) != wantToken {
 				t.Errorf("%s answers for %s: %.80q, %v", h.Name, host, got, err)
 			}
@@ -82,6 +78,7 @@ func TestThreeHostsWithoutACluster(t *testing.T) {
 	}
 	l.MoveVIP(c.Host)
 	release(passToCA)
+	// awaitCertificate waits until all hosts serve the same certificate for the name. nil means that any certificate will do.
 	first := l.awaitCertificate("one.example.com", nil)
 	l.assertIssuedCount(1)
 
@@ -105,7 +102,7 @@ func TestThreeHostsWithoutACluster(t *testing.T) {
 	l.MoveVIP(b.Host)
 	l.LAN.Cut(t, c.Namespace, "eth0")
 	a.Run("certificates", "renew", "one.example.com")
-	l.awaitCertificate("one.example.com", first, a, b)
+	l.awaitCertificate("one.example.com", first, a, b) // waits until a and b serve another certificate than `first`
 	if certificate := c.managedCertificates()["one.example.com"]; certificate.State != acme.Valid {
 		t.Errorf("the host that is cut off: %+v", certificate)
 	}
@@ -168,6 +165,7 @@ func TestTwoHostsWithACluster(t *testing.T) {
 	product.Must(t, os.WriteFile(l.Path("eab.key"), []byte(eabSecret+"\n"), 0o600))
 	settings := "acme:\n  email: ops@example.com\n  challenge: tls-alpn-01\n  profile: short\n  eab: {keyID: kid-1, keyFile: " +
 		l.Path("eab.key") + "}"
+	// With an empty list of manifests, the hosts read only the cluster.
 	hosts := l.startHosts(2, "manifests: []\nkubeconfig: "+l.writeKubeconfig(cluster, settings)+"\n"+settings)
 	l.AwaitGroup()
 	l.MoveVIP(hosts[1].Host)
@@ -192,7 +190,8 @@ func TestTwoHostsWithACluster(t *testing.T) {
 	// trust that certificate too.
 	roots := l.ca.Roots.Clone()
 	roots.AppendCertsFromPEM(product.CertificatePEM(certManagerCert))
-	client := &lab{ca: &testCA{CA: &pebble.CA{Roots: roots}}} // a minimal lab, whose only purpose is that its method get trusts these roots
+	// A lab's method get trusts only the roots of that lab's CA. So create a minimal lab with both roots, just to call its get.
+	client := &lab{ca: &testCA{CA: &pebble.CA{Roots: roots}}}
 	for _, h := range hosts {
 		l.awaitResponse(h.Address, "https://shop.example.com/", "200 app")
 		clients.Go(func() {

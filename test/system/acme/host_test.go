@@ -20,13 +20,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// These tests run an edge host in a lab with a test CA, a name server and a backend that responds with "app". They use these helpers:
-//   - newLab(t, 0) starts the lab. The 0 means that the CA offers no special profile for short-lived certificates.
-//   - ingress(name, annotations, hosts...) returns an Ingress. More metadata may follow the name, as in "shop, namespace: team".
-//   - awaitCertificate(hostname, old) waits for a served certificate that differs from old. With nil, any certificate will do.
-//   - awaitResponse waits for a status and, optionally, a body, as in "200 app".
-//   - awaitProblem waits until the host's status lists a problem that contains all the given texts.
-//   - ca.intercept passes the requests for a path prefix of the CA's API to a handler. If that returns true, the CA never sees the request.
+// These tests run an edge host in a lab. The lab has a test CA, a name server, and a backend that responds with the body "app".
 
 // gatewayManifests has a Gateway that requests ACME certificates, and a route for each of its three listeners. The Secret "none" does not
 // exist, so the certificates can only come from ACME. The listener "any" has no hostname, so it gets a certificate for each hostname of its
@@ -68,8 +62,9 @@ spec:
 // TestCertificateLifecycleOnOneHost orders certificates from the test CA with the smallest possible configuration. It then covers a
 // restart, a revocation, hostnames that cannot get a certificate, and failures of the CA.
 func TestCertificateLifecycleOnOneHost(t *testing.T) {
-	l := newLab(t, 0)
-	// The CA's renewal information (ARI) suggests a renewal in ten days.
+	l := newLab(t, 0) // 0 means that the CA's certificates have their default lifetime
+	// Make the CA's renewal information (ARI) suggest a renewal in ten days. intercept passes the requests for that path to this handler. By
+	// returning true, the handler keeps them from the real CA.
 	suggestedRenewal := time.Now().Add(240 * time.Hour).UTC().Truncate(time.Second)
 	l.ca.intercept(renewalInfoPath, func(w http.ResponseWriter) bool {
 		w.Header().Set("Content-Type", "application/json")
@@ -88,12 +83,14 @@ func TestCertificateLifecycleOnOneHost(t *testing.T) {
 		gatewayManifests,
 	}
 	l.apply(objects...)
-	first := l.awaitCertificate("shop.example.com", nil)
-	l.awaitResponse(h.Address, "http://shop.example.com/", "308") // the redirect to HTTPS
+	first := l.awaitCertificate("shop.example.com", nil) // nil means that any certificate will do
+	// awaitResponse waits for a status and, optionally, a body. This 308 is the redirect to HTTPS.
+	l.awaitResponse(h.Address, "http://shop.example.com/", "308")
 	l.awaitResponse(h.Address, "https://gateway.example.com/", "200 app")
 	l.awaitResponse(h.Address, "https://gateway.example.com:8443/", "200 app")
 	l.awaitResponse(h.Address, "https://a.gateway.example.com:9443/", "200 app")
 	l.awaitResponse(h.Address, "https://b.gateway.example.com:9443/", "200 app")
+	// l.get returns the server's certificate only if the lab's CA has issued it for the requested name. No such certificate may exist here.
 	if _, shown, _ := l.get(h.Address, "https://unknown.example.com:9443/"); shown != nil {
 		t.Errorf("a client that asks for another name sees the certificate of %v", shown.DNSNames)
 	}
@@ -113,7 +110,7 @@ func TestCertificateLifecycleOnOneHost(t *testing.T) {
 	h.Stop()
 	h.StartDaemon()
 	h.Run("certificates", "revoke", "shop.example.com", "--reason", "keyCompromise")
-	second := l.awaitCertificate("shop.example.com", first)
+	second := l.awaitCertificate("shop.example.com", first) // waits for another certificate than `first`
 	if l.ca.Store.GetRevokedCertificateByDER(first.Raw) == nil ||
 		string(second.RawSubjectPublicKeyInfo) == string(first.RawSubjectPublicKeyInfo) {
 		t.Error("the first certificate is not revoked, or its key is used again")
@@ -126,13 +123,14 @@ func TestCertificateLifecycleOnOneHost(t *testing.T) {
 	began := time.Now()
 	l.apply(append(objects, ingress("away", acmeAnnotation, "away.example.com", "refused.example.com", "*.all.example.com"),
 		ingress("plain", "", "plain.example.com"))...)
+	// awaitProblem waits until the host's status lists a problem that contains all these texts.
 	h.awaitProblem("CertificateNotIssued", "away.example.com", "connection refused", "leads to "+l.Address(backendIP).String(), "port 80")
 	h.awaitProblem("refused.example.com", "forbidden", "write a name that this CA issues for")
 	h.awaitProblem("*.all.example.com", "acme.wildcards")
 	l.awaitResponse(h.Address, "http://away.example.com/", "200 app")
 	checkOtherCommands(l)
 	// The older Ingress "plain" serves its hostname without ACME. A newer Ingress in another namespace cannot turn ACME on for that hostname,
-	// so no certificate may be issued.
+	// so no certificate may be issued. The first argument of ingress is pasted into the metadata, so it can set more than the name.
 	l.apply(append(objects, ingress("plain", "", "plain.example.com"),
 		ingress("late, namespace: other, creationTimestamp: 2100-01-01T00:00:00Z", acmeAnnotation, "plain.example.com"))...)
 	h.awaitProblem("other/late", "is up to the older Ingress default/plain")
@@ -156,8 +154,9 @@ func checkOtherCommands(l *lab) {
 		!strings.Contains(string(out), "not compared: away.example.com, refused.example.com") {
 		t.Errorf("diff of what is served: %v\n%s", err, out)
 	}
-	// Copy the Gateway and its routes under new names, and without the first document, the GatewayClass. The copy has no certificates yet.
-	// `apply --dry-run` must accept it all the same, and must show no change of any ACME certificate.
+	// `apply --dry-run` must accept a new Gateway that has no certificates yet, and must show no change of any ACME certificate. To get such a
+	// Gateway, copy gatewayManifests with other names, hostnames and one other port. Cut off the first YAML document, which is the
+	// GatewayClass.
 	newGatewayFile := h.Path("waiting.yaml")
 	_, text, _ := strings.Cut(strings.NewReplacer("gateway.example", "new.example", "name: edge", "name: new", "name: app}", "name: new}",
 		"name: named", "name: new-named", "9443", "9444").Replace(gatewayManifests), "---\n")
@@ -166,6 +165,7 @@ func checkOtherCommands(l *lab) {
 		strings.Contains(string(out), "@acme") {
 		t.Errorf("a Gateway that waits is refused, or changes certificates: %v\n%s", err, out)
 	}
+	// render must list the certificates, and no listener that still "waits for ACME".
 	if out := h.Output("render"); !strings.Contains(out, "@acme/shop.example.com") || strings.Contains(out, "waits for") {
 		t.Errorf("render lacks the certificates:\n%s", out)
 	}
@@ -255,6 +255,7 @@ func TestDNS01ForConfiguredDomains(t *testing.T) {
 		ingress("out", `headgate.io/acme: "false"`, "out.example.com"), ingress("foreign", "", "foreign.test"), withOwnSecret,
 	}
 	l.apply(objects...)
+	// Two different names below apps.example.com must get the same certificate.
 	if wildcard := l.awaitCertificate("a.apps.example.com", nil); !l.awaitCertificate("other.apps.example.com", nil).Equal(wildcard) {
 		t.Error("the hosts do not share the wildcard")
 	}

@@ -13,12 +13,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// This file has the chaos scenarios in which the Kubernetes API server, or the daemon's connection to it, fails.
-//   - Client load runs during each scenario, and clients.stopAndCheck checks that no request has failed.
-//   - env.applyChange replaces one Ingress by another, to show whether updates reach nginx.
-//   - env.Kill kills the daemon, and env.cluster.Kill kills the API server. env.Await waits for a condition on the daemon's status.
-//   - env.api is a proxy between the daemon and the API server, which injects the faults.
-//   - ingress takes a name, a host and a Service. A target is a URL and the name of the Service that must respond.
+// This file has the chaos scenarios in which the Kubernetes API server, or the daemon's connection to it, fails. env.cluster is the API
+// server. env.api is a proxy between the daemon and that server, which injects the network faults.
 
 // isSourceUnhealthy reports whether the daemon has read the cluster before, but cannot read it now.
 func isSourceUnhealthy(s admin.Status) bool { return s.Source.Synced && !s.Source.Healthy }
@@ -26,14 +22,14 @@ func isSourceUnhealthy(s admin.Status) bool { return s.Source.Synced && !s.Sourc
 // testAPIServerDown kills the API server. The gateway must keep serving. A daemon that starts during the outage must restore the last
 // known good state from disk, and report that in its status and log.
 func testAPIServerDown(env *environment) {
-	env.applyChange()
+	env.applyChange() // creates an Ingress with a new hostname, and deletes the one of the previous call
 	env.awaitChangeServed()
-	clients := env.startDefaultLoad()
+	clients := env.startDefaultLoad() // these clients keep sending requests
 	env.cluster.Kill(env.t)
-	env.Await(env.t, "the daemon reports the outage", isSourceUnhealthy)
+	env.Await(env.t, "the daemon reports the outage", isSourceUnhealthy) // waits until the daemon's status meets the condition
 	clients.awaitRequests(50)
 
-	env.Kill()
+	env.Kill() // kills the daemon, but not nginx
 	logOffset := env.logOffset()
 	env.startDaemon()
 	lastKnownGood := func(s admin.Status) bool {
@@ -44,7 +40,8 @@ func testAPIServerDown(env *environment) {
 	env.awaitChangeServed()
 	clients.awaitRequests(50)
 
-	// Simulate a reboot of the host while the API server is still down.
+	// Simulate a reboot of the host while the API server is still down. The test excuses two kinds of failures: the requests in flight while
+	// nginx is killed, and refused connections until it is back.
 	env.Kill()
 	clients.allowOutage(func() {
 		clients.allowInFlightFailures(env.killNginx)
@@ -57,15 +54,15 @@ func testAPIServerDown(env *environment) {
 
 	env.cluster.Resume(env.t)
 	env.Await(env.t, "the daemon reads the cluster again", isHealthy)
-	clients.stopAndCheck()
+	clients.stopAndCheck() // fails the test if any other request has failed
 }
 
 // testWatchHistoryLost deletes an Ingress while the daemon is disconnected, and restarts the API server to clear its event history.
 // The daemon never gets an event for the deletion, so it must find out by listing all objects again.
 func testWatchHistoryLost(env *environment) {
-	lost := ingress("lost", "lost.test", "b")
+	lost := ingress("lost", "lost.test", "b") // the Ingress's name, its host and its Service
 	env.cluster.Apply(env.t, lost)
-	env.awaitServed(target{"http://lost.test/", "b"})
+	env.awaitServed(target{"http://lost.test/", "b"}) // the Service b must respond to this URL
 	clients := env.startDefaultLoad()
 	before := env.api.expiredVersionCount.Load()
 	env.api.network.disconnect()
@@ -139,6 +136,7 @@ func testMassRouteLoss(env *environment) {
 		if held == nil || len(s.Degraded()) == 0 {
 			return false
 		}
+		// Before counts the objects before the deletion, and Now counts those that the API server lists now.
 		return held.Before.Routes >= ingressCount && held.Now.Routes < ingressCount/2
 	})
 	env.awaitServed(target{"http://doubtful-0.test/", "b"})
@@ -147,7 +145,8 @@ func testMassRouteLoss(env *environment) {
 	if err := admin.Call(env.t.Context(), env.RuntimeDir, admin.Request{Method: http.MethodPost, Path: "/accept"}, &accepted); err != nil {
 		env.t.Fatal(err)
 	}
-	// Held is nil if the machine is so slow that the daemon has already confirmed the loss by reading the cluster again.
+	// The test only logs what was accepted. On a very slow machine that is nil, because the daemon has already read the cluster again, and
+	// confirmed the loss by itself.
 	env.t.Logf("accepted the loss of %+v", accepted.Held)
 	env.awaitStatusCode("http://doubtful-0.test/", http.StatusNotFound)
 	env.Await(env.t, "nothing is held any more", func(s admin.Status) bool { return s.LossGuard.HeldDeletion == nil && isHealthy(s) })

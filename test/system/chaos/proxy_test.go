@@ -23,34 +23,27 @@ import (
 	"headgate/test/kit/product"
 )
 
-// This file has the chaos scenarios for nginx and for the daemon that configures it. The daemon sends each update, called a push, to
-// nginx's control socket. Each push has a revision number. Client load runs during every scenario.
-//
-// env is a daemon with an nginx of two workers. env.Kill and env.Stop end only the daemon. env.Await waits until the daemon's status meets
-// a condition, and returns that status. env.applyChange creates an Ingress with a new hostname, and env.awaitChangeServed waits until nginx
-// serves it.
-//
-// clients.awaitRequests(n) waits for n more responses. clients.stopAndCheck fails the test for every failed request, except for the
-// failures that allowOutage or allowInFlightFailures has excused.
+// This file has the chaos scenarios for nginx and for the daemon that configures it. env is a daemon with an nginx of two workers. The
+// daemon sends each update, called a push, to nginx's control socket. Each push has a revision number.
 
 // testDaemonKilled checks that nginx keeps serving without the daemon, and that the next daemon adopts it without a reload.
 func testDaemonKilled(env *environment) {
-	clients := env.startDefaultLoad()
-	clients.awaitRequests(20)
+	clients := env.startDefaultLoad() // these clients keep sending requests
+	clients.awaitRequests(20)         // waits for 20 more responses
 	master := env.awaitSingleMaster()
-	env.Kill()
+	env.Kill() // kills only the daemon
 	clients.awaitRequests(100)
 	if now := env.awaitSingleMaster(); now != master {
 		env.t.Errorf("the master was %d and is %d now that the daemon is dead", master, now)
 	}
-	env.applyChange() // a change while no daemon runs
+	env.applyChange() // creates an Ingress with a new hostname, while no daemon runs
 	env.startDaemon()
 	env.awaitChangeServed()
-	s := env.Await(env.t, "adopted", isHealthy)
+	s := env.Await(env.t, "adopted", isHealthy) // waits until the daemon's status meets the condition, and returns that status
 	if s.Proxy.MasterPID != master || len(s.Reloads) > 0 {
 		env.t.Errorf("master %d, reloads %v; want the master %d taken over without one", s.Proxy.MasterPID, s.Reloads, master)
 	}
-	clients.stopAndCheck()
+	clients.stopAndCheck() // fails the test if a request has failed
 }
 
 func testWebSocketSurvivesReloads(env *environment) {
@@ -91,10 +84,11 @@ func testWebSocketSurvivesReloads(env *environment) {
 func testNginxKilled(env *environment) {
 	env.applyChange()
 	env.awaitChangeServed()
-	env.Stop()
+	env.Stop() // stops only the daemon
 	before := env.mustProxyState()
 	clients := env.startDefaultLoad()
 	clients.awaitRequests(20)
+	// Excuse two kinds of failures: the requests in flight while nginx is killed, and refused connections until it is back.
 	clients.allowOutage(func() {
 		clients.allowInFlightFailures(env.killNginx)
 		env.startNginx()
@@ -103,7 +97,7 @@ func testNginxKilled(env *environment) {
 	if now.Boot == before.Boot {
 		env.t.Errorf("nginx still has the boot ID %v, want a new ID after the restart", now.Boot)
 	}
-	if now.Loaded.From != "log" || now.Revision != before.Revision {
+	if now.Loaded.From != "log" || now.Revision != before.Revision { // Loaded describes the state with which nginx has started
 		env.t.Errorf("nginx came up with %+v, want revision %d from the state log", now, before.Revision)
 	}
 	env.awaitChangeServed()
@@ -282,7 +276,8 @@ func testTwoDaemons(env *environment) {
 	env.awaitChangeServed()
 	env.Await(env.t, "the other sender is no longer reported", isHealthy)
 
-	// Another sender completes a push that deletes a hostname. The daemon must restore its own state.
+	// Another sender completes a push, with two records: one commits the next revision, and one deletes a hostname. The daemon must notice
+	// that, and restore its own state.
 	rival := luapush.New(luapush.Config{Socket: filepath.Join(env.RuntimeDir, "proxy", "control.sock"), Pusher: "usurper"})
 	defer rival.Close()
 	state := env.mustProxyState()

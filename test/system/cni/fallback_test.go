@@ -39,6 +39,7 @@ func checkNetworkPolicyRejection(t *testing.T, lab *cnilab.Lab, edge *cnilab.Edg
 	}
 	edge.AwaitReport(func(r reach.Report) error {
 		for _, n := range r.Nodes {
+			// The report calls the path to a node its Way.
 			isDownOnSamePath := n.Way == wantPath && n.State == reach.Down
 			namesCause := strings.Contains(n.Why, "a NetworkPolicy or a firewall rejects")
 			blamesEdgeHost := r.FreezeReason != "" // set if most nodes are lost at once, and headgate suspects a fault of its own host
@@ -52,7 +53,7 @@ func checkNetworkPolicyRejection(t *testing.T, lab *cnilab.Lab, edge *cnilab.Edg
 	for _, node := range lab.Nodes {
 		node.AllowIngress(edge.Host)
 	}
-	// AwaitPeers waits for a Service's endpoints. Each is given as a node and the path to it, as in "n1 route, n2 nodeport".
+	// AwaitPeers waits for a Service's endpoints. Each is given as a node and the path to it, for example "n1 route, n2 route, n3 route".
 	edge.AwaitPeers("web", fmt.Sprintf("n1 %s, n2 %[1]s, n3 %[1]s", wantPath))
 }
 
@@ -60,14 +61,14 @@ func checkNetworkPolicyRejection(t *testing.T, lab *cnilab.Lab, edge *cnilab.Edg
 // The Service "plain" has no NodePort, so the status must suggest one.
 func TestThePodNetworkIsBlocked(t *testing.T) {
 	lab := newLab(t, cnilab.Config{CNI: cnilab.FlannelVXLAN})
-	lab.Expose("plain", "", servicePortSpec) // adds a Service without annotations for the same pods, and an Ingress
-	edge := lab.Local.AddEdge(fastProbes)
+	lab.Expose("plain", "", servicePortSpec)                 // adds a Service without annotations for the same pods, and an Ingress
+	edge := lab.Local.AddEdge(fastProbes)                    // fastProbes is a configuration that probes the nodes every second
 	traffic := startEdgeWithTraffic(t, lab, edge, allRouted) // allRouted is "n1 route, n2 route, n3 route"
 
 	for _, node := range lab.Nodes {
 		node.Drop("ip saddr %s ip daddr %s", edge.IPv4, lab.PodNetwork()) // discards matching packets, until Accept is called
 	}
-	edge.AwaitPeers("web", allNodePorts)
+	edge.AwaitPeers("web", allNodePorts)               // "n1 nodeport, n2 nodeport, n3 nodeport"
 	traffic.AwaitPods(anySource, lab.Pods()...)        // waits until each pod has served a request, with any source IP
 	traffic.ExpectMaxFailures("all nodes block it", 0) // no request may have failed in this step
 	awaitOutput(t, lab, edge, "reach", "NetworkPolicy")
@@ -141,7 +142,7 @@ func TestConfiguredNodePortAndClusterIPModes(t *testing.T) {
 	lab.Expose("virtual", "headgate.io/reach: service", servicePortSpec)
 	edge.AwaitPeers("virtual", "service")
 	clusterIPTraffic := lab.StartTraffic(edge.IPv4, "virtual")
-	// n1 masquerades the requests, so the pods on other nodes see the first address of n1's pod CIDR.
+	// n1 masquerades the requests, so the pods on other nodes see the first address of n1's pod CIDR, Blocks[0], as the source.
 	masqueradedSource, podsOnOtherNodes := lab.Nodes[0].Blocks[0].Addr(), lab.Pods()[1:]
 	clusterIPTraffic.AwaitPods(masqueradedSource, podsOnOtherNodes...)
 	clusterIPTraffic.ExpectMaxFailures("the ClusterIP", 0)
@@ -151,7 +152,8 @@ func TestConfiguredNodePortAndClusterIPModes(t *testing.T) {
 	localPolicyTraffic.ExpectMaxFailures("policy Local", 0)
 	clusterPolicyTraffic.ExpectMaxFailures("policy Cluster", 0)
 
-	// With externalTrafficPolicy Cluster, the remaining nodes keep sending a third of the connections to the dead node.
+	// n3 dies, so the edge host must stop using its NodePorts. Until the pod on n3 is marked as not ready, n1 and n2 still send it a third of
+	// the connections for "web", which has externalTrafficPolicy Cluster.
 	dead := lab.Nodes[2]
 	dead.Cut() // simulates a power loss
 	edge.AwaitPeers("local", "n1 nodeport, n2 nodeport")
@@ -195,8 +197,9 @@ func TestRemoteEdgeJoinsFlannelVXLAN(t *testing.T) {
 	lab.Router.Accept()
 	expectTunnelled("the firewall allows the tunnel again")
 
+	// Drain n3 and let it join again. evictPod keeps the pod running until the edge host has only the given endpoints left.
 	node := lab.Nodes[2]
-	evictPod(t, node.Pods[0], edge, traffic, "n1 vxlan, n2 vxlan") // the pod serves until only these endpoints remain
+	evictPod(t, node.Pods[0], edge, traffic, "n1 vxlan, n2 vxlan")
 	node.Leave()
 	node.Join(3) // the number selects the node's pod CIDR
 	lab.AwaitNodePorts()

@@ -22,15 +22,12 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// The lab's networks are 192.0.2.0/24 and its IPv6 counterpart. viplab.Address4(n) and Address6(n) return the nth address, so Address4(120)
-// is 192.0.2.120. These addresses appear in the expectations:
+// These addresses appear in the expected reports. In the code, viplab.Address4(120) is 192.0.2.120, and Address6(120) is its IPv6
+// counterpart.
 //   - 192.0.2.1 and 192.0.2.2 are the edge hosts a and b, which talk to each other on the ports 7946 to 7948.
 //   - 192.0.2.100 and 2001:db8::100 are the virtual IP address "web", on which nginx serves port 80.
 //   - 192.0.2.120 and 2001:db8::78 (120 in hexadecimal) are the addresses of the TCP Services.
 //   - 192.0.2.50 is the pod, and 192.0.2.200 is the client.
-//
-// viplab.Service takes the protocol, the address, the port, and the n of each pod's address. The hosts run no real daemon. Instead, the
-// test calls h.Daemon(t).Set to tell a host's VIP process which services to forward.
 
 // firewall is a real firewall implementation that a test can turn on.
 type firewall struct {
@@ -44,7 +41,8 @@ func firewalls() []firewall {
 	script := func(text string) func(*firewalledHost, *testing.T) {
 		return func(h *firewalledHost, t *testing.T) { h.sh(t, text) }
 	}
-	// The script takes the variant of iptables (legacy or nft), and the arguments of the command that blocks all remaining input.
+	// This script has two placeholders. The first is the variant of iptables, "legacy" or "nft". The second says how to block all remaining
+	// input, such as "-P INPUT DROP".
 	const iptables = `for i in iptables-%[1]s ip6tables-%[1]s; do
 		$i -A INPUT -i lo -j ACCEPT; $i -A INPUT -m conntrack --ctstate ESTABLISHED,RELATED -j ACCEPT; $i -A INPUT -p 58 -j ACCEPT
 		$i %s; $i -P FORWARD DROP; done`
@@ -117,6 +115,7 @@ func (h *firewalledHost) sh(t *testing.T, script string) {
 func (h *firewalledHost) awaitDoctor(t *testing.T, patterns ...string) (lines []doctor.Line) {
 	t.Helper()
 	for deadline := time.Now().Add(waitTimeout); ; {
+		// The --set options give doctor harmless values for the checks that this test ignores.
 		out, _ := h.run(t, binary, "doctor", "-o", "json", "--config", filepath.Join(h.Dir(), "vip.yaml"),
 			"--set", "manifests="+h.Dir(), "--set", "dns.servers=127.0.0.1:53", "--set", "proxy.binary=/bin/false")
 		var report doctor.Report
@@ -181,6 +180,7 @@ func newSite(t *testing.T, proxy *viplab.Proxy, fw firewall, names ...string) *s
 		}
 	}
 	s.NewPods(t, 50) // one pod, whose addresses end in 50
+	// Both services forward port 5000 to pod 50.
 	s.services = []forward.Service{
 		viplab.Service(model.TCP, viplab.Address4(120), 5000, 50), viplab.Service(model.TCP, viplab.Address6(120), 5000, 50),
 	}
@@ -188,7 +188,7 @@ func newSite(t *testing.T, proxy *viplab.Proxy, fw firewall, names ...string) *s
 	for _, h := range s.Hosts {
 		h.StartProxy(t)
 		h.StartVIP(t)
-		h.Daemon(t).Set(t.Context(), viplab.DesiredState(s.services...))
+		h.Daemon(t).Set(t.Context(), viplab.DesiredState(s.services...)) // acts as the daemon, which tells the VIP process what to forward
 		s.awaitAllReachable(t)
 	}
 	s.AwaitSettled(t)
@@ -233,7 +233,7 @@ func (s *site) requireAllBlocked(t *testing.T) {
 // must open the ports between the edge hosts (7946 to 7948) only for the other host.
 func testFirewallOnOwner(t *testing.T, s *site) {
 	a, b := s.hosts[0], s.hosts[1]
-	// The "4 more" are the public ports: port 80 of the VIP and port 5000 of the Services, each for IPv4 and IPv6.
+	// doctor names only four addresses. The "4 more" are port 80 of the VIP and port 5000 of the Services, each for IPv4 and IPv6.
 	const healthy = "ok b has connected to a at 192.0.2.1:80, 192.0.2.1:7946, 192.0.2.1:7947, 192.0.2.1:7948 and 4 more"
 	a.awaitDoctor(t, healthy, "ok a has connected to b at 192.0.2.2:7946, 192.0.2.2:7947, 192.0.2.2:7948")
 	s.enable(a, t) // turns the site's firewall on
@@ -271,6 +271,7 @@ func testFirewallOnBothHosts(t *testing.T, s *site) {
 	b.ForgetFlows(t)
 	b.StartVIP(t)
 	const unreachable = "fail 192.0.2.1:7946: no connection…TCP and UDP ports 7946 and 7947 and TCP port 7948"
+	// For the VIP and for the two Services' addresses, b must say that the other edge host has them.
 	lines := b.awaitDoctor(t, unreachable, `warn web has no owner: the edge host "a"…leave the address there`,
 		`warn the service address …the edge host "a"…(likewise 1 more`)
 	status, _ := b.Command(t, "vip", "status")
@@ -357,7 +358,7 @@ func testPortsThatCannotBeTried(t *testing.T, s *site) {
 	}
 	a.Daemon(t).Set(t.Context(), viplab.DesiredState(append(all, onlyAtA)...))
 	b.Daemon(t).Set(t.Context(), viplab.DesiredState(all...))
-	// The "104 more" include the 100 ports above.
+	// The "104 more" are the site's 4 public ports and the 100 ports above.
 	a.awaitDoctor(t, "ok b has connected to a at … and 104 more", "ok not tried from b: 192.0.2.120:1: it is outside the source ranges",
 		"ok not tried from b: 192.0.2.120:2: …lack of pods", "ok not tried from b: 192.0.2.120:5: it does not know the port",
 		"fail b cannot connect to 192.0.2.120:3 (refused)…the pods do not accept it… -> headgate explain tcp://192.0.2.120:3",
@@ -367,8 +368,8 @@ func testPortsThatCannotBeTried(t *testing.T, s *site) {
 		t.Errorf("b must connect to the ports that it knows, and to no other: %v, %+v", err, stats[onlyAtA.Key])
 	}
 
-	// Drop outgoing packets that bypass connection tracking. The host sends such packets for a port with direct server return, so doctor must
-	// name this chain as a possible cause of the refused connection.
+	// Add a firewall that drops all untracked outgoing packets. With direct server return, the host forwards a port's packets without tracking
+	// them. So doctor must name this chain as a possible cause of the refused connection to port 3.
 	a.sh(t, "nft 'add table inet own; add chain inet own out { type filter hook output priority 0; policy drop; }; "+
 		"add rule inet own out ct state != untracked accept; add rule inet own out meta l4proto 58 accept'")
 	a.awaitDoctor(t, "fail b cannot connect to 192.0.2.120:3 (refused)… -> if the port has direct return, "+

@@ -12,15 +12,9 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// This file has the scenarios in which processes crash or hang. The "speaker" is headgate's VIP process, which adds the virtual IP
-// address (VIP) to the interface and announces it. The "owner" is the host that holds the VIP, and the proxy is its nginx.
-//
-// Methods such as KillVIP and StartVIP act on a host's speaker. SpawnVIP starts the speaker without waiting for it. startPair starts two
-// hosts, and clients that keep sending requests to both addresses of the VIP, Web4 and Web6. AwaitSettled waits until the hosts agree on
-// the owner, and returns it.
-//
-// The assertions cover the time since beginObservation, and their string argument only names the step in messages. For example,
-// assertTakeovers(t, "a stop", 1) expects that a host has added the VIP to its interface exactly once.
+// This file has the scenarios in which processes crash or hang. The "speaker" is headgate's VIP process, which adds the virtual IP address
+// (VIP) to the interface and announces it. Methods such as KillVIP and StartVIP act on that process. The "owner" is the host that holds the
+// VIP, and the proxy is its nginx.
 
 // addressLifetime is the longest time for which the kernel keeps a VIP after the speaker has last refreshed it.
 const addressLifetime = 2500 * time.Millisecond
@@ -28,14 +22,15 @@ const addressLifetime = 2500 * time.Millisecond
 // When the owner's speaker is killed, the other host must take the VIP at once. No request may fail, because the old host's kernel and
 // proxy keep serving until the address expires there. The VIP must not move back when the speaker restarts.
 func testSpeakerKilled(t *testing.T, proxy *viplab.Proxy) {
-	lab := startPair(t, proxy)
-	owner := lab.AwaitSettled(t)
+	lab := startPair(t, proxy)   // two hosts, and clients that keep sending requests to the VIP
+	owner := lab.AwaitSettled(t) // waits until the hosts agree on the owner
 	other := lab.Other(owner)
+	// The assertions cover the time since beginObservation. Their string argument only names the step in messages.
 	lab.beginObservation(t)
 	owner.KillVIP(t)
 	lab.awaitSoleOwner(t, other, "the speaker is killed")
 	lab.assertNoRequestFailed(t, "the speaker is killed")
-	lab.assertTakeovers(t, "the speaker is killed", 1)
+	lab.assertTakeovers(t, "the speaker is killed", 1) // a host has added the VIP to its interface exactly once
 	owner.StartVIP(t)
 	lab.AwaitSettled(t)
 	time.Sleep(time.Second) // gives an unwanted move time to happen
@@ -52,8 +47,8 @@ func testConnectionsSurviveSpeakerKill(t *testing.T, proxy *viplab.Proxy) {
 		owner := lab.AwaitSettled(t)
 		other := lab.Other(owner)
 		const connectionCount = 10
-		for _, ip := range []netip.Addr{viplab.Web4(), viplab.Web6()} {
-			time.Sleep(addressLifetime) // wait until the hosts have finished the previous move
+		for _, ip := range []netip.Addr{viplab.Web4(), viplab.Web6()} { // the two addresses of the VIP
+			time.Sleep(addressLifetime) // lets the VIP expire on the owner of the previous round
 			opened := viplab.Open(t, lab.Client, ip, connectionCount)
 			// Drop the client's ACKs, so that the next connections stay half open on the owner.
 			firewall := viplab.AllowOnlySYN(t, lab.Client)
@@ -149,9 +144,8 @@ func testKillsDuringPreemption(t *testing.T, proxy *viplab.Proxy) {
 	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("preemptDelay: 300ms")})
 	lab.Hosts[0].Settings = append(lab.Hosts[0].Settings, "priority: 150")
 	lab.Start(t)
-	// The check below ignores timeouts, and counts only the other errors (damage.Refused), such as a reset. So these clients get a shorter
-	// timeout than those of startClients. A request whose packet is lost then times out before TCP retransmits it, and is not counted. The
-	// last argument of NewClient is the interval between requests.
+	// These clients send a request every 2 ms and every 4 ms. They give up after only 300 ms, unlike those of startClients. A lost packet
+	// therefore ends as a timeout, which the check below ignores. It counts only the other errors, such as a reset, in damage.Refused.
 	lab.clients = []*viplab.Client{
 		viplab.NewClient(t, lab.Client, viplab.Web4(), 2*time.Millisecond), viplab.NewClient(t, lab.Client, viplab.Web6(), 4*time.Millisecond),
 	}
@@ -161,12 +155,13 @@ func testKillsDuringPreemption(t *testing.T, proxy *viplab.Proxy) {
 	random := seed.Rand(t)
 	for range rounds {
 		preferred, other := lab.Hosts[0], lab.Hosts[1]
+		// h.Owner() is the name of the host that h considers the owner.
 		netns.Eventually(t, viplab.WaitTimeout, "the preferred host has the VIP", func() bool {
 			return preferred.Owner() == preferred.Name && other.Owner() == preferred.Name && lab.isSoleOwner(preferred)
 		})
 		preferred.KillVIP(t)
 		sleepRandomly(random, 300*time.Millisecond)
-		preferred.SpawnVIP(t)
+		preferred.SpawnVIP(t) // starts the speaker without waiting for it
 		sleepRandomly(random, 900*time.Millisecond)
 		// Kill the other speaker only if the preferred one is up again, which it shows by naming an owner.
 		victim := preferred
@@ -221,6 +216,7 @@ func testClockJumps(t *testing.T, proxy *viplab.Proxy) {
 			time.Sleep(addressLifetime) // if the clock change had stopped the refreshes, the address would have expired by now
 			lab.assertNoRequestFailed(t, h.Name+"'s clock is set")
 			lab.assertTakeoversWithoutOverlap(t, h.Name+"'s clock is set", 0)
+			// Check the status of both hosts, whichever clock was set.
 			for _, h := range lab.Hosts {
 				status := h.Status(t)
 				if len(status.Degraded) > 0 || status.Stalls > 0 {
@@ -253,8 +249,8 @@ func testClockJumps(t *testing.T, proxy *viplab.Proxy) {
 			t.Errorf("%d of %d open connections survived: %s", alive, flowCount, firstError)
 		}
 		flows.Close()
-		// Flows lists the VIPs for which the new owner still passes old connections to the previous owner. The clock changes must not have ended
-		// that period early.
+		// For a while after a move, the new owner passes old connections on to the previous owner. Flows lists the VIPs for which it still does.
+		// The clock changes must not have ended that period early.
 		if f := other.Status(t).Flows; len(f) == 0 {
 			t.Error("the new owner has already stopped passing old connections to the previous owner")
 		}

@@ -14,35 +14,36 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// This file tests the failover of TCP and UDP Services, which the kernel of one edge host forwards to pods. That host copies its
-// connection tracking entries to the other hosts. Numbers such as 50 (a pod) and 201 (a client) are the last parts of addresses.
+// This file tests the failover of TCP and UDP Services, which the kernel of one edge host forwards to pods. That host copies its connection
+// tracking entries to the other hosts. A flow is an open TCP connection or UDP exchange.
 //
-//   - A flow is an open TCP connection or UDP exchange. CountTracked returns how many of the given flows a host has entries for.
-//   - pool4 and pool6 are virtual IPs (VIPs) from the LoadBalancer pool. viplab.Web4() and viplab.Web6() are statically configured VIPs.
-//   - viplab.Service(protocol, address, port, pods...) describes one Service. tcpAndUDPServices(v4, v6, port, pods...) describes four:
-//     TCP and UDP on both addresses. lab.Serve makes all hosts forward exactly the given Services.
-//   - pods.Push makes the pods send a word on every flow. CheckSurvived waits for that word, and then checks a round trip to the same pod.
-//   - StartVIP, StopVIP and KillVIP control a host's VIP process. The setting "misses" is the number of missed heartbeats after which a
-//     host counts as silent. With "nopreempt", a returning host does not take the VIPs back.
+// Numbers such as 50 (a pod) and 201 (a client) are the last parts of addresses.
 
-// testServiceFailover checks that flows survive planned moves of the VIPs, the death of a host, and a stop of the VIP process. The test
-// makes sure that a flow can survive only if the new owner has a copy of its connection tracking entry: several clients use the same port,
-// the TCP pods are removed from their Services, and the pod sends first after each event.
+// testServiceFailover checks that flows survive planned moves of the VIPs, the death of a host, and a stop of the VIP process.
+//
+// A flow must survive because the new owner has a copy of its connection tracking entry, and not by luck. The test rules out luck in three
+// ways:
+//   - Several clients use the same source port, so the new owner cannot guess how the port was translated.
+//   - The TCP pods are removed from their Services, so the new owner cannot pick the same pod again.
+//   - After each event, the pod sends first, so no packet from the client can create a new entry.
 func testServiceFailover(t *testing.T, proxy *viplab.Proxy) {
 	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web(""), Pool: true})
 	a, b := lab.Hosts[0], lab.Hosts[1]
 	pods := lab.NewPods(t, 50, 51, 52)
 	for _, h := range lab.Hosts {
+		// A returning host does not take the VIPs back, and a host counts as silent only after 20 missed heartbeats.
 		h.Settings = append(h.Settings, "nopreempt: true", "misses: 20")
 	}
 	for n := range 4 {
 		viplab.AddAddresses(t, lab.Client, 201+n)
 	}
 	lab.Start(t)
+	// pool4 and pool6 are VIPs from the LoadBalancer pool. Web4 and Web6, further down, are the addresses of the configured VIP "web".
 	localService := viplab.Service(model.TCP, pool4, 993)
 	localService.Local = true // this Service has no pods; a process on the edge host itself serves it
 	// applyServices serves port 80 on the pool's VIPs, and port 5000 on all addresses. TCP goes to tcpPods, and UDP always to pods 50 and 51.
 	applyServices := func(tcpPods ...int) {
+		// tcpAndUDPServices returns four Services: TCP and UDP on both addresses. Its numbers are the port and the pods.
 		services := slices.Concat(tcpAndUDPServices(pool4, pool6, 80, 50, 51),
 			tcpAndUDPServices(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 5000, 50, 51))
 		for i, s := range services {
@@ -50,7 +51,7 @@ func testServiceFailover(t *testing.T, proxy *viplab.Proxy) {
 				services[i] = viplab.Service(model.TCP, s.Address.Addr(), s.Address.Port(), tcpPods...)
 			}
 		}
-		lab.Serve(t, append(services, localService)...)
+		lab.Serve(t, append(services, localService)...) // makes all hosts forward exactly these Services
 	}
 	var flows []*viplab.Flow
 	sourcePort := uint16(20000)
@@ -69,6 +70,7 @@ func testServiceFailover(t *testing.T, proxy *viplab.Proxy) {
 	}
 	awaitCopied := func() {
 		t.Helper()
+		// CountTracked returns the number of flows for which the host has a connection tracking entry.
 		netns.Eventually(t, viplab.WaitTimeout, "both hosts know all flows", func() bool {
 			return a.CountTracked(t, flows)+b.CountTracked(t, flows) == 2*len(flows)
 		})
@@ -76,6 +78,7 @@ func testServiceFailover(t *testing.T, proxy *viplab.Proxy) {
 	// checkFlowsAfter checks that all flows have survived an event, and then opens more flows through the current owner.
 	checkFlowsAfter := func(event string) {
 		t.Helper()
+		// Push makes the pods send the event's name on every flow. CheckSurvived waits for it, and then checks a round trip to the same pod.
 		pods.Push(event)
 		for _, f := range flows {
 			if err := f.CheckSurvived(t.Context(), pods, event); err != nil {
@@ -127,7 +130,7 @@ func testServiceFailover(t *testing.T, proxy *viplab.Proxy) {
 	a.ForgetFlows(t)
 	lab.LAN.Plug(t, a.Namespace, viplab.Interface)
 	a.StartVIP(t)
-	lab.MoveAllVIPs(t, b)
+	lab.MoveAllVIPs(t, b) // b has the VIPs already, so this only waits until it copies its entries to a
 	awaitCopied()
 	netns.Eventually(t, viplab.WaitTimeout, "a could take all VIPs", func() bool { return len(a.Status(t).Degraded) == 0 })
 	b.StopVIP(t)
@@ -140,7 +143,8 @@ func testServiceAffinityWithThreeHosts(t *testing.T, proxy *viplab.Proxy) {
 	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b", "c"}, Pool: true})
 	pods := lab.NewPods(t, 50, 51, 52)
 	for i, h := range lab.Hosts {
-		h.Settings = append(h.Settings, "nopreempt: true", "misses: 20", fmt.Sprint("priority: ", 150-i)) // a, then b, then c
+		// Host a has the highest priority for the VIPs, and c has the lowest.
+		h.Settings = append(h.Settings, "nopreempt: true", "misses: 20", fmt.Sprint("priority: ", 150-i))
 	}
 	const clients = 6
 	for n := range clients {
@@ -199,9 +203,9 @@ func testServiceAffinityWithThreeHosts(t *testing.T, proxy *viplab.Proxy) {
 	}
 }
 
-// testServiceWithoutCopy deletes the tracking entry of an open connection, as if the entry had not been copied before a failover. The host
-// picks the pod by a hash, so it must pick the same pod again. That does not always succeed in practice, so the host's status must count
-// such connections, in the field Uncopied.
+// testServiceWithoutCopy deletes the tracking entry of an open connection, as if the entry had not been copied before a failover. The
+// connection must survive, because the host picks pods by a hash, and so picks the same pod again. In production, such a connection does
+// not always survive. The host's status must therefore count it, in the field Uncopied.
 func testServiceWithoutCopy(t *testing.T, proxy *viplab.Proxy) {
 	lab, h := startSingleHost(t, proxy)
 	s := viplab.Service(model.TCP, pool4, 5000, 50, 51, 52)

@@ -23,14 +23,9 @@ import (
 )
 
 // This file has the scenarios with misconfigured hosts, foreign machines and changing interfaces.
-// The "owner" is the edge host that holds the virtual IP address (VIP).
 //
-// Each host runs nginx (StartProxy) and the VIP process (StartVIP), and KillVIPAndProxy kills the two. The hosts share the dual-stack VIP
-// "web", whose addresses are viplab.Web4() and viplab.Web6(). lab.AwaitSettled waits until the hosts agree on an owner, and
-// returns that host.
-//
-// A takeover means that a host adds the VIP to its interface. For example, lab.assertTakeoversWithoutOverlap(t, "a stop", 1) expects one
-// takeover since lab.beginObservation, and checks that two hosts never held the VIP at once. The string is only for failure messages.
+// The hosts share the virtual IP address (VIP) "web", whose addresses are viplab.Web4() and viplab.Web6(). The "owner" is the host that
+// holds it. Each host runs nginx (StartProxy) and the VIP process (StartVIP).
 
 // A host that joins under the owner's name must not take the VIP, and its status must report the duplicate name.
 func testDuplicateHostName(t *testing.T, proxy *viplab.Proxy) {
@@ -41,20 +36,23 @@ func testDuplicateHostName(t *testing.T, proxy *viplab.Proxy) {
 	}
 	a.StartVIP(t)
 	lab.awaitSoleOwner(t, a, "a start")
-	time.Sleep(1500 * time.Millisecond) // the older host wins, but start times within one second cannot be told apart
+	// Of two hosts with one name, the older wins. Start b well after host a, because start times within one second cannot be told apart.
+	time.Sleep(1500 * time.Millisecond)
+	// The assertions cover the time since beginObservation. Their string argument only names the step in messages.
 	lab.beginObservation(t)
 	b.GossipName = a.Name
 	b.StartVIP(t)
 	netns.Eventually(t, viplab.WaitTimeout, "the newcomer says that the name is taken", func() bool {
 		s := b.Status(t)
-		return !s.Ready && strings.Contains(strings.Join(s.Degraded, "\n"), a.Name)
+		return !s.Ready && strings.Contains(strings.Join(s.Degraded, "\n"), a.Name) // Degraded lists the host's faults
 	})
 	time.Sleep(time.Second) // gives an unwanted move time to happen
+	// A takeover means that a host adds the VIP to its interface. Expect none, and no moment at which both hosts hold the VIP.
 	lab.assertTakeoversWithoutOverlap(t, "two hosts have one name", 0)
 	b.StopVIP(t)
 	b.GossipName = b.Name
 	b.StartVIP(t)
-	lab.AwaitSettled(t)
+	lab.AwaitSettled(t) // waits until the hosts agree on the owner, and returns that host
 }
 
 // A host with the wrong gossip key cannot talk to the owner. It must still detect on the link that the VIP is in use, and its status
@@ -90,7 +88,7 @@ func testWrongGossipKey(t *testing.T, proxy *viplab.Proxy) {
 // If another program listens on the gossip port, the VIP process must exit with an error that names the port, and must not take the VIP.
 func testGossipPortInUse(t *testing.T, proxy *viplab.Proxy) {
 	const gossipPort = 7946
-	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("")})
+	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("")}) // "" means default settings
 	a := lab.Hosts[0]
 	var listener net.Listener
 	err := a.Namespace.Do(func() (err error) {

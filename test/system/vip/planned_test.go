@@ -14,14 +14,12 @@ import (
 )
 
 // The lab's hosts share the virtual IP address (VIP) "web", whose addresses are Web4 (192.0.2.100) and Web6. Each host runs nginx and a VIP
-// process, which takes part in electing the owner. SendCommand sends a command to that process. AwaitSettled waits until the hosts agree,
-// and returns the owner. The assertions cover the client requests and address changes since the last beginObservation. A takeover means
-// that a host adds the VIP to its interface.
+// process. The VIP processes elect the owner, and SendCommand sends a command to one of them.
 
 // testPlannedMoves moves the VIP from its owner to the other host in every planned way. No request may fail, open connections must survive,
 // and some host must hold the VIP at every moment. Each case's undo makes the previous owner eligible again for the next case.
 func testPlannedMoves(t *testing.T, proxy *viplab.Proxy) {
-	lab := startPair(t, proxy)
+	lab := startPair(t, proxy) // two hosts, and clients that keep sending requests to the VIP
 	for _, tc := range []struct {
 		name string
 		do   func(owner, other *viplab.Host)
@@ -44,7 +42,7 @@ func testPlannedMoves(t *testing.T, proxy *viplab.Proxy) {
 		{
 			name: "release",
 			do:   func(owner, _ *viplab.Host) { owner.SendCommand(t, "release", vipclient.Order{VIP: "web"}) },
-			undo: func(owner *viplab.Host) { owner.SendCommand(t, "undrain", vipclient.Order{}) },
+			undo: func(owner *viplab.Host) { owner.SendCommand(t, "undrain", vipclient.Order{}) }, // "undrain" also ends a release
 		},
 		{
 			name: "drain",
@@ -58,19 +56,20 @@ func testPlannedMoves(t *testing.T, proxy *viplab.Proxy) {
 		},
 	} {
 		const flowCount = 20
-		owner := lab.AwaitSettled(t)
+		owner := lab.AwaitSettled(t) // waits until the hosts agree on the owner
 		other := lab.Other(owner)
 		flows := []*viplab.Flows{
 			viplab.OpenFlows(t, lab.Client, viplab.Web4(), flowCount), viplab.OpenFlows(t, lab.Client, viplab.Web6(), flowCount),
 		}
 		lab.awaitClientsServed(t)
-		lab.beginObservation(t)
+		lab.beginObservation(t) // the assertions below cover the time from here on
 		tc.do(owner, other)
 		lab.awaitSoleOwner(t, other, tc.name)
 		lab.assertNoRequestFailed(t, tc.name)
-		lab.assertTakeovers(t, tc.name, 1)
+		lab.assertTakeovers(t, tc.name, 1) // a host has added the VIP to its interface exactly once
 		lab.assertAlwaysOwned(t, tc.name)
 		for _, f := range flows {
+			// Survivors counts the connections that still complete a request after the given time.
 			if alive, firstError := f.Survivors(t, time.Now()); alive < flowCount {
 				t.Errorf("%s: %d of %d open connections survived: %s", tc.name, alive, flowCount, firstError)
 			}
@@ -106,7 +105,7 @@ func testRandomMoves(t *testing.T, proxy *viplab.Proxy) {
 	for _, h := range lab.Hosts {
 		h.Upgradable = true // allows the calls of UpgradeProxy below
 	}
-	// With so few client ports, a port is reused while an earlier owner still has it in TIME_WAIT.
+	// Give the client so few ports that it soon reuses one. An earlier owner of the VIP then still has that port in TIME_WAIT.
 	lab.Client.Sysctl(t, "net/ipv4/ip_local_port_range", "40000 41999")
 	lab.Start(t)
 	// The clients send a request every 2 ms and every 4 ms.
@@ -153,7 +152,7 @@ func testRandomMoves(t *testing.T, proxy *viplab.Proxy) {
 
 // When three hosts start at the same time, exactly one of them must take the VIP.
 func testSimultaneousStart(t *testing.T, proxy *viplab.Proxy) {
-	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b", "c"}, VIPs: viplab.Web("")})
+	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b", "c"}, VIPs: viplab.Web("")}) // "" means default settings
 	for _, h := range lab.Hosts {
 		h.StartProxy(t)
 	}

@@ -19,16 +19,13 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// This file tests how the kernel of one edge host forwards TCP and UDP Services to pods. Small numbers are the last parts of
-// addresses: 1 is the edge host, 50 to 52 are pods, 120 to 128 are Service addresses from the pool, and 200 and up are clients.
-// For example, viplab.Address4(120) is 192.0.2.120. The default client, lab.Client, has the number 200.
-//
-// lab.Serve replaces the list of services that the host forwards. The host's VIP process applies that list to the kernel, and
-// lab.AwaitSettled waits until that process is ready. A service's Key is its address, port and protocol, and its Peers are its pods.
+// This file tests how the kernel of one edge host forwards TCP and UDP Services to pods. Small numbers stand for addresses, so 120 means
+// 192.0.2.120, or the corresponding IPv6 address. The edge host is 1, the pods are 50 to 52, the Services use 120 to 128, and clients are
+// 200 and up.
 
 var (
-	pool4, pool6 = viplab.Address4(120), viplab.Address6(120)
-	anySource    netip.AddrPort // lets the kernel choose the client's address and port
+	pool4, pool6 = viplab.Address4(120), viplab.Address6(120) // one Service address of each IP family, from the host's pool
+	anySource    netip.AddrPort                               // lets the kernel choose the client's address and port
 )
 
 // startSingleHost starts one host with an address pool, and the pods 50 to 52.
@@ -47,8 +44,9 @@ func tcpAndUDPServices(v4, v6 netip.Addr, port uint16, pods ...int) (services []
 	return services
 }
 
-// connect opens a flow from the namespace to the service, or fails the test. In the result, Pod is the address of the pod that
-// responded, and Source is the client address that the pod saw.
+// connect opens a flow (a TCP connection or a UDP exchange) from the namespace to the service, or fails the test. to.Key is the service's
+// address, port and protocol. In the result, Pod is the address of the pod that has responded, and Source is the client address that the
+// pod saw.
 func connect(t *testing.T, n *netns.Namespace, from netip.AddrPort, to forward.Service) *viplab.Flow {
 	t.Helper()
 	f, err := viplab.Dial(t.Context(), n, from, to.Key)
@@ -107,11 +105,11 @@ func testWeightedBackends(t *testing.T, proxy *viplab.Proxy) {
 	for round, emptyIndex := range []int{1, 0, 2} { // the empty backend changes its position in each round
 		services := tcpAndUDPServices(pool4, pool6, 5000, 50, 51)
 		for i, s := range services {
-			withPods := []forward.Share{{Weight: 3, Peers: s.Peers[:1]}, {Weight: 3, Peers: s.Peers[1:]}}
+			withPods := []forward.Share{{Weight: 3, Peers: s.Peers[:1]}, {Weight: 3, Peers: s.Peers[1:]}} // Peers are the service's pods
 			services[i].Shares = slices.Insert(withPods, emptyIndex, forward.Share{Weight: 1})
 		}
-		lab.Serve(t, services...)
-		lab.AwaitSettled(t)
+		lab.Serve(t, services...) // replaces the services that the host forwards
+		lab.AwaitSettled(t)       // waits until the host's VIP process, which programs the kernel, is ready
 		for _, s := range services {
 			seen := map[netip.AddrPort]bool{}
 			refused := false
@@ -142,6 +140,7 @@ func testPodsChange(t *testing.T, proxy *viplab.Proxy) {
 	for _, s := range services {
 		oldFlows = append(oldFlows, connect(t, lab.Client, anySource, s))
 		stats := serviceStats(t, h, s)
+		// Unprotected counts the connections that a failover would break.
 		if stats.TotalConnections != 1 || stats.Active != 1 || stats.Unprotected != 0 {
 			t.Errorf("%s: %+v, want one active connection that can survive a failover", s.Key, stats)
 		}
@@ -232,19 +231,19 @@ func testClientIPAffinity(t *testing.T, proxy *viplab.Proxy) {
 	}
 }
 
-// testServiceAccess checks source ranges, services on the wildcard address, and services whose addresses cannot be used. The host has its
-// own listener on port 22. A pool address must lead to that listener only if it has a Local service for the port. A service on the wildcard
-// address must not hide the listener.
+// testServiceAccess checks source ranges, services on the wildcard address, and services whose addresses cannot be used.
 func testServiceAccess(t *testing.T, proxy *viplab.Proxy) {
 	lab, h := startSingleHost(t, proxy)
+	// The host has its own listener on port 22, like sshd. The services must neither expose it by accident nor hide it.
 	serverOnHost := &viplab.Pods{Namespace: h.Namespace} // responds like a pod, but runs on the edge host
 	serverOnHost.Listen(t, netip.AddrPortFrom(netip.IPv6Unspecified(), 22))
 	deniedClient := lab.Join(t, 201) // adds a machine to the network
-	// A Local service is served by a process on the host instead of by pods.
+	// A Local service is served by a process on the host instead of by pods. So localService leads to that listener on purpose. The port of
+	// `firewalled` is closed further down, with a rule in the host's firewall.
 	localService := viplab.Service(model.TCP, viplab.Address4(121), 22)
 	firewalled := viplab.Service(model.TCP, pool6, 993)
 	localService.Local, firewalled.Local = true, true
-	// The restricted services allow only two clients: the numbers 199 and 200 (lab.Client). They are Sources[0] and Sources[1].
+	// The restricted services allow only two clients. Sources[0] is the address 199, and Sources[1] is 200, which is lab.Client.
 	restricted := append(tcpAndUDPServices(pool4, pool6, 5000, 50), localService)
 	for i := range restricted {
 		s := &restricted[i]
@@ -264,8 +263,11 @@ func testServiceAccess(t *testing.T, proxy *viplab.Proxy) {
 	allowAll.Sources = []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0")}
 	wildcards := slices.Concat(tcpAndUDPServices(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 22, 50),
 		tcpAndUDPServices(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 23, 50))
-	// Three invalid services: one on the host's own address, one on an address that another machine has, and one whose pod is the host. The
-	// occupied address, 192.0.2.128, is in the same failover group as pool4, 192.0.2.120. Its conflict must not keep pool4 from working.
+	// Three invalid services follow:
+	//   - onHostAddress is on the host's own address.
+	//   - occupied is on 192.0.2.128, which another machine has. Pool addresses fail over in groups, and this one is in the same group as
+	//     pool4. The conflict must not keep pool4 from working.
+	//   - podIsHost has the host as its pod.
 	onHostAddress := viplab.Service(model.TCP, viplab.Address4(1), 22, 50)
 	occupied := viplab.Service(model.TCP, viplab.Address4(128), 22, 50)
 	podIsHost := viplab.Service(model.TCP, pool4, 5003, 1)
@@ -275,8 +277,8 @@ func testServiceAccess(t *testing.T, proxy *viplab.Proxy) {
 		slices.Concat(restricted, wildcards, []forward.Service{allowNone, allowAll, onHostAddress, occupied, podIsHost, firewalled})...)
 	lab.AwaitSettled(t)
 	for _, s := range restricted {
-		// Use the service's port as the client's port too. The pod sees the service's address with the client's port as the source, so its UDP
-		// reply is addressed to the service itself. The source ranges must not deny that reply.
+		// The client uses the service's port as its own port, which is a corner case. The pod sees the service's address with the client's port
+		// as the source. So the pod's UDP reply is addressed to the service itself, and the source ranges must not deny it.
 		clientIP := s.Sources[1].Addr()
 		from := netip.AddrPortFrom(clientIP, s.Address.Port())
 		connect(t, lab.Client, from, s)
@@ -306,7 +308,7 @@ func testServiceAccess(t *testing.T, proxy *viplab.Proxy) {
 			}
 		}
 	}
-	// Each invalid service must report its error, both in its statistics and in `headgate vip status`.
+	// Each invalid service must report its error, both in its statistics and in `headgate vip status`. That output must also list pool6.
 	for want, s := range map[string]forward.Service{
 		"an address of an edge host": onHostAddress, "answers for it": occupied, "is left out": podIsHost,
 	} {
@@ -361,8 +363,8 @@ func testHostIntegration(t *testing.T, proxy *viplab.Proxy) {
 		t.Errorf("a connection from the host's address must count as unprotected: %+v", stats)
 	}
 
-	// Administrators often save the whole rule set, including headgate's rules, and load it again. headgate must notice that, which it counts
-	// in Flushes, and must keep working.
+	// Administrators often save the whole rule set, including headgate's rules, and load it again. headgate must notice that and keep working.
+	// Flushes counts how often another program has deleted headgate's rules.
 	saved := filepath.Join(t.TempDir(), "rules")
 	shell(t, h.Namespace, "(echo flush ruleset; nft list ruleset) >"+saved+"; nft -f "+saved)
 	netns.Eventually(t, viplab.WaitTimeout, "the rules are taken over", func() bool {
@@ -377,8 +379,9 @@ func testHostIntegration(t *testing.T, proxy *viplab.Proxy) {
 		requireNoResponse(t, lab.Client, services[0])
 		return h.Status(t).Services.Blocked > 0
 	})
-	// Add a second fault that doctor must report. The rule that doctor must suggest accepts the mark that headgate sets on its flows.
+	// Add a second fault, a wrong sysctl, which doctor must report too.
 	h.Namespace.Sysctl(t, "net/netfilter/nf_conntrack_tcp_loose", "0")
+	// This rule is the fix for the firewall. It accepts the connections that headgate has marked as its own.
 	const fix = "nft insert rule inet own out ct mark and 0x10000000 != 0 accept"
 	if out := runDoctor(t, h); !strings.Contains(out, fix) || !strings.Contains(out, "sysctl -w net.netfilter.nf_conntrack_tcp_loose=1") {
 		t.Errorf("doctor:\n%s", out)
@@ -417,11 +420,13 @@ func testHostIntegration(t *testing.T, proxy *viplab.Proxy) {
 		t.Error("the cleanup has left the service's address or its tracked connection")
 	}
 
+	// Finally, the administrator turns IP forwarding on. headgate must then let the host route other traffic too, such as that to the pod's
+	// own addresses.
 	h.StartVIP(t)
 	lab.Serve(t, services...)
 	h.Namespace.Sysctl(t, "net/ipv4/ip_forward", "1")
 	h.Namespace.Sysctl(t, "net/ipv6/conf/all/forwarding", "1")
-	for _, s := range podTargets { // once the administrator turns forwarding on, other traffic must be routed too
+	for _, s := range podTargets {
 		connect(t, lab.Client, anySource, s)
 	}
 }

@@ -23,13 +23,11 @@ import (
 
 // This file tests TCP and UDP Services on edge hosts with unusual networking, such as bridges and policy routing. The host that holds
 // a Service's virtual IP address (VIP) forwards it to pods, and copies its connection tracking entries to the standby host.
-// Numbers such as 50 and 60 are the last parts of the pods' addresses.
 //
-// tcpAndUDPServices(v4, v6, port, pods...) returns four services: TCP and UDP on the IPv4 address, then TCP and UDP on the IPv6 address.
-// pool4 and pool6 are addresses from the pool for Services. viplab.Web configures one more VIP, with the addresses Web4 and Web6.
-// lab.Serve replaces the services that all hosts forward, and connect opens a flow to a service or fails the test.
+// Numbers such as 50 and 60 are the last parts of the pods' addresses. pool4 and pool6 are two addresses from the pool for Services.
 
-// newPairWithPool creates two hosts with an address pool, without starting them. Their VIPs never move back by themselves.
+// newPairWithPool creates two hosts with an address pool, without starting them. They also share the configured VIP "web", whose addresses
+// are viplab.Web4() and viplab.Web6(). Their VIPs never move back by themselves.
 func newPairWithPool(t *testing.T, proxy *viplab.Proxy) (lab *failoverLab, a, b *viplab.Host) {
 	lab = newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web(""), Pool: true})
 	for _, h := range lab.Hosts {
@@ -38,6 +36,7 @@ func newPairWithPool(t *testing.T, proxy *viplab.Proxy) (lab *failoverLab, a, b 
 	return lab, lab.Hosts[0], lab.Hosts[1]
 }
 
+// connectAll opens one flow (a TCP connection or a UDP exchange) to each service, or fails the test.
 func connectAll(t *testing.T, n *netns.Namespace, services []forward.Service) (flows []*viplab.Flow) {
 	t.Helper()
 	for _, s := range services {
@@ -57,13 +56,14 @@ func requireFlowsSurvive(t *testing.T, flows []*viplab.Flow, pods *viplab.Pods, 
 	}
 }
 
-// awaitCopies waits until the host has copies of the connection tracking entries of all flows so far. It opens new flows as markers, and
-// waits until the host has the entries of those.
+// awaitCopies waits until the host has copies of the connection tracking entries of all flows so far. It does not look at those flows.
+// Instead, it opens newer flows as markers, and waits for their copies.
 func (l *failoverLab) awaitCopies(t *testing.T, h *viplab.Host, services []forward.Service) {
 	t.Helper()
-	for range 2 { // a copy from the first round can arrive before the copies of older flows, so wait for a second round too
-		later := connectAll(t, l.Client, services)
-		netns.Eventually(t, viplab.WaitTimeout, h.Name+" has the copies", func() bool { return h.CountTracked(t, later) == len(later) })
+	// The copy of a marker can overtake the copies of older flows. So repeat with a second set of markers.
+	for range 2 {
+		markers := connectAll(t, l.Client, services)
+		netns.Eventually(t, viplab.WaitTimeout, h.Name+" has the copies", func() bool { return h.CountTracked(t, markers) == len(markers) })
 	}
 }
 
@@ -80,14 +80,15 @@ func testClientsOnStandbyHost(t *testing.T, proxy *viplab.Proxy) {
 	routedClient.AddRoute(t, "eth0", prefix("0.0.0.0/0"), netip.MustParseAddr("198.51.100.1"))
 	a.Namespace.AddRoute(t, viplab.Interface, prefix("198.51.100.0/24"), viplab.Address4(b.Number))
 	lab.Start(t)
+	// These are four services on port 5000 that lead to pod 50: TCP and UDP on IPv4, and then TCP and UDP on IPv6.
 	services := tcpAndUDPServices(pool4, pool6, 5000, 50)
-	lab.Serve(t, services...)
+	lab.Serve(t, services...) // replaces the services that all hosts forward
 	lab.MoveAllVIPs(t, a)
 	flows := append(connectAll(t, b.Namespace, services), connectAll(t, routedClient, services[:2])...) // routedClient has only IPv4
 	lab.awaitCopies(t, b, services)
 	requireFlowsSurvive(t, flows, pods, "copied")
-	// CountTracked counts only the entries that headgate has marked as forwarded flows. b's own entries have no such mark, so the count is 0
-	// unless a copy has replaced one. A copy that b skips for this reason must not be reported as refused.
+	// Host b must have skipped the copies of these flows. CountTracked sees only entries with headgate's mark, which a copy has and b's own
+	// entries lack. So it must return 0. Skipping is no error, so b must not count those copies as refused either.
 	if n, refused := b.CountTracked(t, flows), b.Status(t).Services.Copies.Refused; n > 0 || refused > 0 {
 		t.Errorf("%d entries were replaced, and %d copies count as refused", n, refused)
 	}
@@ -259,8 +260,8 @@ func awaitDoctorFix(t *testing.T, h *viplab.Host, pattern string) (command strin
 	return command
 }
 
-// With br_netfilter on for IPv4, host a cannot forward IPv4 Services on its bridge. It must hand over only the IPv4 address, and must
-// serve that address again once the suggested fix is applied.
+// Host a has its address on a bridge. While br_netfilter is on for IPv4, it cannot forward IPv4 Services there. It must hand the pool's
+// IPv4 address over to b, and keep its other addresses. Once the suggested fix is applied, it must be able to serve IPv4 again.
 func testServiceAddressOnBridge(t *testing.T, proxy *viplab.Proxy) {
 	lab, a, b := newPairWithPool(t, proxy)
 	convertToBridge(t, a)
@@ -282,7 +283,7 @@ func testServiceAddressOnBridge(t *testing.T, proxy *viplab.Proxy) {
 	// A new client has no cached MAC address for the IPv4 address, which has moved to b.
 	newClient := lab.Join(t, 201)
 	connectAll(t, newClient, ipv4Services)
-	// Host a must still have the pool's IPv6 address, and the VIP "web", which isSoleOwner checks.
+	// Host a must still have the pool's IPv6 address. It must also still be the sole owner of the VIP "web".
 	if !hasAddress(t, a, pool6) || !lab.isSoleOwner(a) {
 		t.Error("addresses that work have moved")
 	}
@@ -298,23 +299,27 @@ func testServiceAddressOnBridge(t *testing.T, proxy *viplab.Proxy) {
 	connectAll(t, lab.Client, services)
 }
 
-// The host's default route does not lead to the clients. Replies reach them only through the administrator's rules, such as `ip rule add
-// from 203.0.113.0/24 lookup 100`. A forwarded reply still has the pod's address as its source when it is routed, so such a rule does not
-// match it. headgate must therefore add rules that match a packet mark (fwmark) instead. It must restore those rules after a flush, and
-// remove them with the last Service.
+// The host's default route does not lead to the clients. Replies reach them only through a rule of the administrator:
+//
+//	ip rule add from 203.0.113.0/24 lookup 100
+//
+// That rule misses forwarded replies, because they still have the pod's address as their source when they are routed. So headgate must add
+// its own rules, which match a packet mark (fwmark). It must restore them after a flush, and remove them with the last Service.
 func testSourceBasedRouting(t *testing.T, proxy *viplab.Proxy) {
 	lab, h := startSingleHost(t, proxy)
 	router := lab.addPublicNetwork(t).router
 	// These addresses stand for remote clients behind the router. Only the host's routing table 100 leads to them.
 	far4, far6 := netip.MustParseAddr("198.51.100.7"), netip.MustParseAddr("2001:db8:3::7")
 	shell(t, router, fmt.Sprintf("ip address add %s dev lo; ip address add %s dev lo nodad", far4, far6))
-	// The main routing table leads to the internal network, and table 100 to the router. The reverse path filter is turned off.
+	// Add default routes for IPv4 and IPv6. In the main table they lead to the machine 200 on the internal network, and in table 100 to the
+	// router. Also turn the reverse path filter off.
 	shell(t, h.Namespace, fmt.Sprintf(`
 		ip route add default via %s; ip route add default via %s
 		ip route add default via %s table 100; ip route add default via %s table 100
 		cd /proc/sys/net/ipv4/conf; echo 0 | tee all/rp_filter pub0/rp_filter`, viplab.Address4(200), viplab.Address6(200), public4(routerNumber),
 		public6(routerNumber)))
 	publicServices, internalServices := tcpAndUDPServices(public4(21), public6(21), 5000, 50), tcpAndUDPServices(pool4, pool6, 5000, 50)
+	// Keep sending the services to the host, until it has put their public addresses on the interface pub0.
 	netns.Eventually(t, viplab.WaitTimeout, "the addresses are on pub0", func() bool {
 		lab.Serve(t, slices.Concat(publicServices, internalServices)...)
 		out := shell(t, h.Namespace, "ip -o address show pub0 to 203.0.113.21; ip -o address show pub0 to "+public6(21).String())
@@ -383,7 +388,7 @@ func testRoutedAddressBlocks(t *testing.T, proxy *viplab.Proxy) {
 		t.Errorf("doctor does not warn:\n%s", out)
 	}
 
-	// Add vip.routed in a rolling restart. Afterwards, no host may report an address as outside its known networks (OffLink).
+	// Add vip.routed in a rolling restart.
 	for _, h := range []*viplab.Host{b, a} {
 		netns.Eventually(t, viplab.WaitTimeout, "b has the copies", func() bool { return b.CountTracked(t, flows) == len(flows) })
 		h.StopVIP(t)
@@ -391,6 +396,7 @@ func testRoutedAddressBlocks(t *testing.T, proxy *viplab.Proxy) {
 		h.StartVIP(t)
 		lab.MoveAllVIPs(t, a)
 		requireFlowsSurvive(t, flows, pods, "configured-"+h.Name)
+		// OffLink names a Service address that is outside the host's known networks. With vip.routed, there must be none.
 		if address := h.Status(t).Services.OffLink; address != "" {
 			t.Errorf("%s still warns of %s", h.Name, address)
 		}

@@ -100,8 +100,7 @@ describe("a session", function()
         secret = KEY, lifetime = 3600,
     }
     local MAX_HEADER_BYTES = 8192
-    sessions.prepare(CONF, MAX_HEADER_BYTES)
-    -- A session is the content of the encrypted login cookie. session.claims describes the user, and session.token is the refresh token.
+    sessions.prepare(CONF, MAX_HEADER_BYTES) -- adds the names and the maximum size of the cookies to CONF
     local now -- the fake clock, in seconds
     -- The fake identity provider has the endpoints "token", "jwks" and "userinfo". Each endpoint's URL is simply its name, which is also
     -- its key in `responses` and `last_requests`.
@@ -118,6 +117,7 @@ describe("a session", function()
     -- Simulate the proxy (nginx) of one gateway host, with a shared dict of its own. Returns its OAuth client and its session refresher.
     local function new_proxy(name)
         local deps = { proxy = name, sign = unchanged, dict = fixture.dict() }
+        -- The fake dict has only the methods safe_add and safe_set. Offer them as add and set too.
         deps.dict.add, deps.dict.set = deps.dict.safe_add, deps.dict.safe_set
         deps.providers = {
             get = function() return provider end,
@@ -130,7 +130,9 @@ describe("a session", function()
             end,
         }
         deps.client = oauth_client.new(deps)
-        deps.defer = function(cleanup) return cleanup end -- the real one also runs the cleanup if the request is aborted
+        -- defer registers a cleanup, and returns the function that runs it. Unlike the real one, this fake does not handle aborted
+        -- requests.
+        deps.defer = function(cleanup) return cleanup end
         return deps.client, session_refresher.new(deps)
     end
 
@@ -139,10 +141,11 @@ describe("a session", function()
         return refresher
     end
 
-    -- Finish a login on the proxy "one", with the tokens in responses.token. The last argument describes the login that the browser has
-    -- begun. Its nonce is "n", so the ID token must have that nonce too. Returns the session, or nil and a failure.
+    -- Finish a login on the proxy "one", with the tokens in responses.token. Return the session, or nil and a failure. A session is the
+    -- content of the encrypted login cookie: session.claims describes the user, and session.token is the refresh token.
     local function login()
         local client = new_proxy("one")
+        -- The browser has begun this login with the nonce "n", so the ID token must have that nonce too.
         return client.build_session(CONF, provider, r, responses.token.body, { id = "id", began = now, nonce = "n" })
     end
 
@@ -164,9 +167,8 @@ describe("a session", function()
             get = unchanged, -- each nginx variable has its own name as its value
             scheme = function() return "https" end,
             after_filters = noop,
-            -- The login asks the host's routes which claims they need. `claims_from` names the policies whose logins supply a route's
-            -- claims. The first route needs "groups" from the policy under test, a/b. The second route needs "team", but from the login of
-            -- another policy. So "groups" is the only required claim in these tests.
+            -- The login asks the host's routes which claims they need. It considers only the routes whose `claims_from` has its own policy,
+            -- a/b. So "groups" is required in these tests, and "team" is not.
             routes_with_paths = function()
                 return {
                     { needed_claims = { groups = true }, claims_from = { ["a/b"] = "a/b" } },
@@ -188,6 +190,7 @@ describe("a session", function()
         id_token_claims.id = 1234567890123456
         id_token_claims.org = { ids = { 7, -123456789012345 } }
         local sealed = sessions.seal(CONF, r, login())
+        -- Decrypt the cookie's value again. That needs the same associated data, which binds the value to its purpose, policy and host.
         local claims = seal.decrypt(KEY, sessions.associated_data(CONF, r, "session"), sealed).claims
         assert.equal("1234567890123456", claim_to_string(claims.id))
         assert.same({ 7, "-123456789012345" }, claims.org.ids)
@@ -227,17 +230,17 @@ describe("a session", function()
     it("is refreshed first by the proxy that made it, and never without a token", function()
         local session = login()
         local creator, other = new_refresher("one"), new_refresher("two")
-        -- The login is at time 1000, and the refresh interval is 300 s. The proxy "one" has created the session, so it refreshes after
-        -- 75% of the interval. The other proxy waits for the whole interval.
+        -- due() returns the time at which a proxy refreshes the session. The login is at time 1000, and the refresh interval is 300 s. The
+        -- proxy that has created the session refreshes it after 75% of the interval. The other proxy waits for the whole interval.
         assert.same({ 1225, 1300 }, { creator.due(session), other.due(session) })
         session.token = nil
         assert.equal(math.huge, creator.due(session))
     end)
 
-    -- Advance the clock to session.late, when the refresh is due on every proxy. Return the refreshed session, or nil if it has ended.
-    -- A refresher remembers the results of its refreshes. If the caller passes none, a new one is used, so the provider is always called.
+    -- Refresh a session, and return the new session, or nil if it has ended. A refresher remembers the results of its refreshes. So to make
+    -- sure that the provider is called, pass no refresher, and a new one is used.
     local function renew(session, refresher)
-        now = session.late
+        now = session.late -- the end of the refresh interval, when the refresh is due on every proxy
         refresher = refresher or new_refresher("one")
         return refresher.renew(CONF, r, session)
     end
