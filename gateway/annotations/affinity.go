@@ -5,8 +5,8 @@ package annotations
 func affinityFamily() []Annotation {
 	return []Annotation{{
 		Name: "affinity",
-		Doc: "Binds clients to endpoints by a cookie that headgate sets. The cookie is HttpOnly, and Secure if the request came over " +
-			"https. An endpoint that is terminating keeps its sessions until it is gone.",
+		Doc: "Enables sticky sessions with a cookie that headgate sets. The cookie is HttpOnly, and also Secure if the request used HTTPS. A " +
+			"terminating endpoint keeps its sessions until it is gone.",
 		Values:           `"cookie"`,
 		Default:          "clients are not bound; the Service may bind them by address (sessionAffinity: ClientIP)",
 		Example:          "cookie",
@@ -16,8 +16,8 @@ func affinityFamily() []Annotation {
 		Parse:            Word([]string{"cookie"}, func(v *Values, _ string) { v.balancing().Affinity = true }),
 	}, {
 		Name: "affinity-mode",
-		Doc: "What happens to bound clients when endpoints are added: balanced moves some of them to the new endpoints, persistent moves none " +
-			"while their endpoint exists.",
+		Doc: "Controls what happens to sticky sessions when endpoints are added. With balanced, some sessions move to the new endpoints. " +
+			"With persistent, a session stays on its endpoint as long as that endpoint exists.",
 		Values:           `"balanced" or "persistent"`,
 		Default:          "balanced",
 		Example:          "persistent",

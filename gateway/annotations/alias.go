@@ -14,9 +14,10 @@ func aliasFamily() []Annotation {
 	}
 	return []Annotation{{
 		Name: "server-alias",
-		Doc: "Further names for the host of the Ingress (the first in alphabetical order, if it has several). They serve all paths of " +
-			"that host, with the certificate of spec.tls that fits them or else that of the host. A rule for the same name takes " +
-			"precedence, then the oldest alias. Only the namespace of the host's oldest Ingress can give it aliases.",
+		Doc: "Adds hostnames (aliases) that serve all paths of the Ingress's host. If the Ingress has several hosts, the aliases belong to " +
+			"the first one in alphabetical order. An alias uses the certificate in spec.tls that covers it, or the host's certificate if none " +
+			"does. If an Ingress rule has the same hostname as an alias, the rule wins. If several Ingresses declare the same alias, the oldest " +
+			"wins. Only Ingresses in the same namespace as the host's oldest Ingress can add aliases.",
 		Values:  fmt.Sprintf("up to %d host names or one-label wildcards, separated by commas; no regular expressions", MaxEntries),
 		Default: "no aliases", Example: "shop.example.org, *.shop.example.org", Risk: High, Scope: Host, DefaultIfInvalid: true,
 		// Entries parses a list into v.Aliases, and leaves out invalid names. SkippedEntriesWarning reports those names.
@@ -24,8 +25,9 @@ func aliasFamily() []Annotation {
 		SkippedEntriesWarning: func(v *Values) string { return v.Aliases.Skipped },
 	}, {
 		Name: "from-to-www-redirect",
-		Doc: "Redirects www.HOST to each host of the Ingress (308), or HOST to a host that begins with \"www.\", unless the other name has a " +
-			"rule of its own. For https, a certificate in spec.tls must cover the other name.",
+		Doc: "Redirects www.example.com to example.com with status 308 if the Ingress has the host example.com. If the host is " +
+			"www.example.com, the redirect goes the other way. This applies to each host of the Ingress, unless the redirected hostname has a " +
+			"rule of its own. For HTTPS, a certificate in spec.tls must cover the redirected hostname.",
 		Values: BooleanValues, Default: "false", Example: "true", Risk: Low, Scope: Host, DefaultIfInvalid: true,
 		Parse: Boolean(func(v *Values, on bool) { v.FromToWWW = on }),
 	}}

@@ -31,8 +31,8 @@ func backendProtocol() Annotation {
 	})
 	return Annotation{
 		Name: "backend-protocol",
-		Doc: "Protocol of the endpoints. GRPC is HTTP/2 without TLS, HTTPS and GRPCS use TLS (see proxy-ssl-secret), FCGI is FastCGI. " +
-			"AUTO_HTTP is HTTPS for requests that came over TLS and HTTP for others, on the same port.",
+		Doc: "The protocol that headgate uses to talk to the backend. GRPC is HTTP/2 without TLS, and FCGI is FastCGI. HTTPS and GRPCS use " +
+			"TLS (see proxy-ssl-secret). AUTO_HTTP uses HTTPS if the client used TLS and HTTP otherwise, on the same backend port.",
 		Values:           WordValues(words),
 		Default:          "HTTP",
 		Example:          "HTTPS",

@@ -28,8 +28,8 @@ const (
 func ejectFamily() []Annotation {
 	return []Annotation{{
 		Name: "eject",
-		Doc: "Passive health checks: an endpoint that fails several times in a row gets no requests for a while, and longer each time. If " +
-			"more than half of the endpoints are ejected, all are used.",
+		Doc: "Enables passive health checks. An endpoint that fails several times in a row is ejected: it gets no requests for a while, and " +
+			"each further ejection lasts longer. If more than half of the endpoints are ejected, headgate uses all endpoints.",
 		Values:  OnOffValues,
 		Default: "the setting upstreams.eject (on)",
 		Example: "off",
@@ -38,8 +38,8 @@ func ejectFamily() []Annotation {
 		Parse:   OnOff(func(v *Values, on bool) { v.balancing().Eject = &on }),
 	}, {
 		Name: "eject-failures",
-		Doc: "Number of failures in a row after which an endpoint is ejected. Failed connections, time-outs and answers with one of " +
-			"eject-statuses are failures.",
+		Doc: "The number of consecutive failures after which an endpoint is ejected. A failure is a failed connection, a timeout, or a " +
+			"response with a status in eject-statuses.",
 		Values:  NumberValues(1, maxEjectFailures),
 		Default: "the setting upstreams.ejectFailures (3)",
 		Example: "5",
@@ -51,7 +51,7 @@ func ejectFamily() []Annotation {
 		NoEffectReason: requiresEjection,
 	}, {
 		Name:    "eject-statuses",
-		Doc:     "Statuses of answers that count as failures.",
+		Doc:     "The response status codes that count as failures for passive health checks.",
 		Values:  fmt.Sprintf("a list with spaces or commas of statuses from 400 to 599, at most %d", maxEjectStatuses),
 		Default: "none",
 		Example: "502 503",
@@ -77,8 +77,8 @@ func ejectFamily() []Annotation {
 		NoEffectReason: requiresEjection,
 	}, {
 		Name: "eject-max-time",
-		Doc: "Longest ejection of an endpoint. Each ejection is extended by up to a fifth, " +
-			"so that endpoints that failed together do not return together.",
+		Doc: "The maximum duration of an ejection. headgate adds up to 20% of jitter to each ejection, so that endpoints that failed " +
+			"together do not return together.",
 		Values:  TimeValues(minEjectTime, maxEjectMaxTime),
 		Default: "the setting upstreams.ejectMaxTime (300s), or eject-time where that is longer",
 		Example: "120s",

@@ -60,8 +60,9 @@ func healthCheck() Annotation {
 	protocols := []string{string(model.ProtocolHTTP), string(model.ProtocolHTTPS), string(model.ProtocolTCP)}
 	return Annotation{
 		Name: "health-check",
-		Doc: "Active health checks of each endpoint of the Service. http and https send GET and check the status (certificates are not " +
-			"verified), tcp opens a connection. An endpoint that fails gets no requests while another one is healthy.",
+		Doc: "Enables active health checks for each endpoint of the Service. The http and https checks send a GET request and check the " +
+			"status, without verifying certificates. The tcp check opens a connection. An endpoint that fails the check gets no requests as " +
+			"long as another endpoint is healthy.",
 		Values:  WordValues(protocols),
 		Default: "none",
 		Example: "http",
@@ -75,7 +76,7 @@ func healthCheck() Annotation {
 func healthCheckFamily() []Annotation {
 	return []Annotation{{
 		Name: "health-check-path",
-		Doc:  "Path that health-check requests.",
+		Doc:  "The path that HTTP and HTTPS health checks request.",
 		Values: fmt.Sprintf("a path with or without query that begins with \"/\", without spaces and control bytes; at most %d bytes",
 			maxCheckPathBytes),
 		Default: "/",
@@ -92,7 +93,7 @@ func healthCheckFamily() []Annotation {
 		NoEffectReason: reasonIfNoHTTPCheck,
 	}, {
 		Name:    "health-check-host",
-		Doc:     "Host header of health-check, and server name for TLS.",
+		Doc:     "The Host header of health check requests. HTTPS checks also send it as the TLS server name (SNI).",
 		Values:  "a DNS name",
 		Default: "the address of the endpoint",
 		Example: "shop.example.com",

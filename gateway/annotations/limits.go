@@ -20,8 +20,9 @@ const (
 func limitFamily() []Annotation {
 	return []Annotation{{
 		Name: "max-requests-per-peer",
-		Doc: "Maximum number of requests in flight to one endpoint, from this host. An endpoint that has reached it is skipped. If all have " +
-			"reached it, requests wait (see queue) or get 503. It also limits the idle keepalive connections to the endpoint.",
+		Doc: "The maximum number of concurrent requests from each edge host to one endpoint. An endpoint at the limit is skipped. If all " +
+			"endpoints are at the limit, requests wait (see queue) or get 503. The value also limits the idle keepalive connections to the " +
+			"endpoint.",
 		Values:  NumberValues(1, maxRequestsPerPeer),
 		Default: "no limit",
 		Example: "100",
@@ -31,8 +32,9 @@ func limitFamily() []Annotation {
 			v.balancing().Limits.PeerRequests = uint32(n)
 		}),
 	}, {
-		Name:    "queue",
-		Doc:     "Maximum number of requests on this host that wait, in order of arrival, for an endpoint below max-requests-per-peer.",
+		Name: "queue",
+		Doc: "The maximum number of requests that may wait on each edge host while all endpoints are at max-requests-per-peer. They are " +
+			"served in order of arrival.",
 		Values:  NumberValues(0, maxQueueLength),
 		Default: "0: 503 at once",
 		Example: "200",
@@ -64,8 +66,8 @@ func limitFamily() []Annotation {
 		},
 	}, {
 		Name: "max-requests",
-		Doc: "Maximum number of requests in flight to all endpoints of the Service together, " +
-			"from this host (circuit breaker). Further ones get 503.",
+		Doc: "The maximum number of concurrent requests from each edge host to the whole Service (a circuit breaker). Further requests get " +
+			"503.",
 		Values:  NumberValues(1, maxServiceRequests),
 		Default: "no limit",
 		Example: "1000",
@@ -76,7 +78,7 @@ func limitFamily() []Annotation {
 		}),
 	}, {
 		Name:    "slow-start",
-		Doc:     "Time in which the share of requests to a new or returning endpoint grows to its full size.",
+		Doc:     "The time over which a new or recovered endpoint ramps up to its full share of requests.",
 		Values:  TimeValues(0, maxSlowStart),
 		Default: "0: at once",
 		Example: "30s",

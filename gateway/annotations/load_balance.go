@@ -18,8 +18,8 @@ func algorithms() []string {
 func loadBalance() Annotation {
 	return Annotation{
 		Name: "load-balance",
-		Doc: "How an endpoint is picked. round_robin and ewma are those of ingress-nginx, the others are headgate's. upstream-hash-by takes " +
-			"precedence, and affinity over both.",
+		Doc: "The load-balancing algorithm. round_robin and ewma come from ingress-nginx, and headgate adds the others. upstream-hash-by " +
+			"overrides this annotation, and affinity overrides both.",
 		Values:  algorithmValues,
 		Default: "headgate.io/load-balance of the Service, else the setting upstreams.loadBalance (round_robin)",
 		Example: "ewma",

@@ -30,8 +30,8 @@ const (
 func bufferFamily() []Annotation {
 	return []Annotation{{
 		Name: "proxy-buffering",
-		Doc: "Reads the answer of an endpoint as fast as it arrives, and buffers what the client has not yet received, in memory and then " +
-			"in a temporary file. If off, the answer is passed on as it arrives.",
+		Doc: "Reads the backend's response as fast as it arrives. Data that the client has not yet received is buffered in memory, and then " +
+			"in a temporary file. If off, the response is streamed to the client.",
 		Values:           OnOffValues,
 		Default:          "off",
 		Example:          "on",
@@ -52,9 +52,9 @@ func bufferFamily() []Annotation {
 		Parse:            OnOff(func(v *Values, on bool) { v.proxying().RequestBuffering = &on }),
 	}, {
 		Name: "proxy-buffer-size",
-		Doc: "Memory for the header of an answer, and size of each buffer of proxy-buffers-number. An answer with a larger header " +
-			"gives 502. Rounded up to whole KiB. Sizes from 5k to 31k were meant to raise the default of ingress-nginx, and count as 32k. " +
-			"4k saves memory with many WebSockets.",
+		Doc: "The size of the buffer for the response headers, and of each buffer in proxy-buffers-number. If the headers are larger, the " +
+			"client gets 502. The size is rounded up to whole KiB. Sizes from 5k to 31k are treated as 32k, because they were meant to raise " +
+			"the smaller default of ingress-nginx. Use 4k to save memory if you have many WebSockets.",
 		Values:           sizeValues(kib, maxBufferBytes),
 		Default:          "32k",
 		Example:          "64k",
@@ -68,7 +68,7 @@ func bufferFamily() []Annotation {
 		CheckConflict: checkTotalBufferSize,
 	}, {
 		Name:             "proxy-buffers-number",
-		Doc:              "Number of buffers of proxy-buffer-size for an answer, if proxy-buffering is on.",
+		Doc:              "The number of buffers for one response if proxy-buffering is on. Each buffer has the size proxy-buffer-size.",
 		Values:           NumberValues(minBuffers, maxBuffers),
 		Default:          "4",
 		Example:          "8",
@@ -81,8 +81,9 @@ func bufferFamily() []Annotation {
 		}),
 	}, {
 		Name: "proxy-busy-buffers-size",
-		Doc: "Maximum size of buffers that are being sent to the client while the rest of the answer is read, if proxy-buffering is " +
-			"on. At most one buffer less than there are. Less than one buffer means the default. Rounded up to whole KiB.",
+		Doc: "Limits the total size of the buffers that can be busy sending to the client while the rest of the response is read, if " +
+			"proxy-buffering is on. One buffer must stay free: with 4 buffers of 32k, the maximum is 96k. A value smaller than one buffer " +
+			"selects the default. The size is rounded up to whole KiB.",
 		Values:           sizeValues(kib, maxConnectionBufferBytes),
 		Default:          "twice proxy-buffer-size",
 		Example:          "64k",
@@ -94,8 +95,9 @@ func bufferFamily() []Annotation {
 		}),
 		CheckConflict: checkBusyBuffersSize,
 	}, {
-		Name:             "proxy-max-temp-file-size",
-		Doc:              "Maximum size of the temporary file for an answer, if proxy-buffering is on; 0 means no file. Rounded up to whole MiB.",
+		Name: "proxy-max-temp-file-size",
+		Doc: "The maximum size of the temporary file for a response if proxy-buffering is on, rounded up to whole MiB. 0 " +
+			"disables temporary files.",
 		Values:           sizeValues(0, maxTempBytes),
 		Default:          "1024m",
 		Example:          "0",
@@ -112,7 +114,7 @@ func bufferFamily() []Annotation {
 		}),
 	}, {
 		Name:             "proxy-http-version",
-		Doc:              "HTTP version for requests to endpoints. With 1.0, neither WebSockets nor kept connections work.",
+		Doc:              "The HTTP version of requests to the backend. WebSockets and keepalive connections do not work with 1.0.",
 		Values:           `"1.0" or "1.1"`,
 		Default:          "1.1",
 		Example:          "1.0",
@@ -132,8 +134,8 @@ func bufferFamily() []Annotation {
 		},
 	}, {
 		Name: "proxy-body-size",
-		Doc: "Maximum size of a request body; a larger one gets 413, even if its size is not known in advance. 0 means no limit. " +
-			"For gRPC, and with proxy-request-buffering off, each new value costs a reload.",
+		Doc: "The maximum size of a request body. A larger request gets 413, even if its size is not known in advance. 0 means no limit. For " +
+			"gRPC, and with proxy-request-buffering off, each new value causes an nginx reload.",
 		Values:           sizeValues(0, maxBodyBytes),
 		Default:          "the setting maxBodySize (1MiB)",
 		Example:          "8m",

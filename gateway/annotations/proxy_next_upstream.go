@@ -43,9 +43,9 @@ func proxyNextUpstream() Annotation {
 	}
 	return Annotation{
 		Name: "proxy-next-upstream",
-		Doc: "When a request is sent to another endpoint. This only happens before the first byte of an answer has gone to the client, and " +
-			"within the retry budget. POST, LOCK and PATCH are only sent again if no part of them was sent, unless non_idempotent is " +
-			"in the list.",
+		Doc: "The conditions under which a request is retried on another endpoint. A retry happens only within the retry budget, and only if " +
+			"no part of the response has been sent to the client. POST, LOCK and PATCH requests are retried only if no part of them was sent to " +
+			"the backend, unless the list includes non_idempotent.",
 		Values:           fmt.Sprintf("a list with spaces of %s and %s; or \"off\" alone", strings.Join(words, ", "), nonIdempotent),
 		Default:          "the setting upstreams.nextUpstream (error timeout)",
 		Example:          "error timeout http_502",
@@ -143,8 +143,9 @@ func retryLimitAnnotations() []Annotation {
 			v.proxying().Tries = n
 		}),
 	}, {
-		Name:             "proxy-next-upstream-timeout",
-		Doc:              "How long after its start a request may still be sent to another endpoint; 0 means no limit.",
+		Name: "proxy-next-upstream-timeout",
+		Doc: "Limits the time, counted from the start of a request, in which it may be retried on another endpoint. 0 means no " +
+			"limit.",
 		Values:           TimeValues(0, maxRetryTotal),
 		Default:          "the setting upstreams.nextUpstreamTimeout (0)",
 		Example:          "10",

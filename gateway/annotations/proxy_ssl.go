@@ -43,10 +43,10 @@ func reasonIfNoTLSBackend(v *Values) string {
 func proxySSLFamily() []Annotation {
 	return []Annotation{{
 		Name: "proxy-ssl-secret",
-		Doc: "Secret for TLS to endpoints, in the namespace of the Ingress. It contains a client certificate (tls.crt, tls.key), the " +
-			"authorities that verify the certificates of endpoints (ca.crt), or both. Without it the other proxy-ssl-… annotations have " +
-			"no effect, as in ingress-nginx. If the Secret is missing or broken, its last good version is used; if there is none, the " +
-			"paths return 503.",
+		Doc: "The Secret for TLS connections to the backend. It must be in the namespace of the Ingress. It contains a client certificate " +
+			"(tls.crt and tls.key), the CA certificates for verifying the backend (ca.crt), or both. As in ingress-nginx, the other proxy-ssl-… " +
+			"annotations have no effect without this one. If the Secret is missing or invalid, headgate uses its last good version. If there is " +
+			"none, the paths return 503.",
 		Values: "namespace/name or name of a Secret, of type kubernetes.io/tls or Opaque (as kubectl create secret generic makes it); " +
 			"at most 600 of the latter are read for all namespaces",
 		Default: "no client certificate, no verification",
@@ -82,8 +82,8 @@ func proxySSLFamily() []Annotation {
 		NoEffectReason: reasonIfNoSecretOrTLS,
 	}, {
 		Name: "proxy-ssl-verify-depth",
-		Doc: "Maximum number of intermediate authorities between the certificate of an endpoint and one in ca.crt, " +
-			"with proxy-ssl-verify.",
+		Doc: "The maximum number of intermediate CAs between the backend's certificate and a CA in ca.crt. It applies if proxy-ssl-verify is " +
+			"on.",
 		Values:           NumberValues(1, MaxVerifyDepth),
 		Default:          "1",
 		Example:          "2",
@@ -95,8 +95,9 @@ func proxySSLFamily() []Annotation {
 		}),
 		NoEffectReason: reasonIfNoSecretOrTLS,
 	}, {
-		Name:    "proxy-ssl-name",
-		Doc:     "Name that the certificate of endpoints must contain (proxy-ssl-verify), and that is sent to them (proxy-ssl-server-name).",
+		Name: "proxy-ssl-name",
+		Doc: "The hostname that proxy-ssl-verify expects in the backend's certificate. With proxy-ssl-server-name, it is also sent as " +
+			"the TLS server name (SNI).",
 		Values:  "a DNS name",
 		Default: "service.namespace.svc of the Service of the path",
 		Example: "pay.shop.svc",

@@ -25,7 +25,7 @@ func timeoutFamily() []Annotation {
 		Parse:            Seconds(minProxyTimeout, maxConnectTimeout, func(v *Values, d time.Duration) { v.proxying().Connect = d }),
 	}, {
 		Name:             "proxy-send-timeout",
-		Doc:              "Longest pause between two writes of a request to an endpoint.",
+		Doc:              "The timeout between two successive writes of a request to the backend.",
 		Values:           TimeValues(minProxyTimeout, maxProxyTimeout),
 		Default:          "the setting upstreams.sendTimeout (60s)",
 		Example:          "60",
@@ -36,7 +36,7 @@ func timeoutFamily() []Annotation {
 		Parse:            Seconds(minProxyTimeout, maxProxyTimeout, func(v *Values, d time.Duration) { v.proxying().Send = d }),
 	}, {
 		Name:             "proxy-read-timeout",
-		Doc:              "Longest pause between two reads of an answer from an endpoint. A WebSocket that is idle for longer is closed.",
+		Doc:              "The timeout between two successive reads of the backend's response. A WebSocket that is idle for longer is closed.",
 		Values:           TimeValues(minProxyTimeout, maxProxyTimeout),
 		Default:          "the setting upstreams.readTimeout (60s)",
 		Example:          "3600",

@@ -10,8 +10,9 @@ func reach() Annotation {
 	}
 	return Annotation{
 		Name: "reach",
-		Doc: "Where requests are sent. auto: to pods where they answer, otherwise to the NodePort. pod: always to pods. nodeport: to the " +
-			"NodePort of the nodes that run its pods. service: to the ClusterIP, like service-upstream of an Ingress, which takes precedence.",
+		Doc: "Selects how headgate reaches the Service. With auto, requests go to the pods if they are reachable, and otherwise to the " +
+			"NodePort. With pod, they always go to the pods. With nodeport, they go to the NodePort on the nodes that run the Service's pods. " +
+			"With service, they go to the ClusterIP, as with service-upstream. An Ingress's service-upstream overrides this annotation.",
 		Values:  WordValues(modes),
 		Default: "the setting reach.mode (auto)",
 		Example: "nodeport",

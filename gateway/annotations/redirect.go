@@ -4,8 +4,8 @@ package annotations
 func redirectFamily() []Annotation {
 	return []Annotation{{
 		Name: "relative-redirects",
-		Doc: "Leaves scheme and host out of the Location where app-root, permanent-redirect, " +
-			"temporal-redirect or proxy-redirect-to is a path.",
+		Doc: "Omits the scheme and host from the Location header if the value of app-root, permanent-redirect, temporal-redirect or " +
+			"proxy-redirect-to is a path. For example, the client gets /app instead of https://example.com/app.",
 		Values: BooleanValues, Default: "false", Example: "true", Risk: Low, Scope: Paths, DefaultIfInvalid: true,
 		Parse: Boolean(func(v *Values, on bool) { v.RelativeRedirects = on }),
 	}, {

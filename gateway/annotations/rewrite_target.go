@@ -22,10 +22,10 @@ const (
 func rewriteTarget() Annotation {
 	return Annotation{
 		Name: "rewrite-target",
-		Doc: "Replaces the whole path of the request before it is sent to the backend. $1 to $9 stand for the capture groups of the " +
-			"path. The path is then a regular expression, with everything that use-regex implies, unless it equals the target. Text " +
-			"after a \"?\" becomes the query, in front of the request's own. If the value is a URL instead of a path, clients are " +
-			"redirected there (302).",
+		Doc: "Replaces the whole request path before the request is sent to the backend. $1 to $9 stand for the capture groups of the rule's " +
+			"path. Unless the rule's path equals the target, it is treated as a regular expression, with all the effects of use-regex. Text " +
+			"after a \"?\" is put in front of the request's own query string. If the value is a URL instead of a path, clients are redirected " +
+			"to it (302).",
 		Values: fmt.Sprintf("a path that begins with \"/\" or with a capture group, or http:// or https://, a host and a path; "+
 			"only a URL may contain variables such as $host and $request_uri; at most %d bytes and %d parts",
 			maxRewriteBytes, maxRewriteParts),

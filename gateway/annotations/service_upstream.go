@@ -4,9 +4,9 @@ package annotations
 func serviceUpstream() Annotation {
 	return Annotation{
 		Name: "service-upstream",
-		Doc: "Sends requests to the address and port of the Service (clusterIP) instead of its endpoints, so that the cluster picks " +
-			"the pod. If that address cannot be reached, as from most hosts outside the cluster, requests go to the endpoints, which " +
-			"headgate backends lists as draining.",
+		Doc: "Sends requests to the ClusterIP and port of the Service instead of its endpoints, so that the cluster picks the pod. Most " +
+			"hosts outside the cluster cannot reach a ClusterIP. In that case requests go to the endpoints, and the command headgate backends " +
+			"lists those as draining.",
 		Values:           BooleanValues,
 		Default:          "the setting upstreams.serviceUpstream (false)",
 		Example:          "true",

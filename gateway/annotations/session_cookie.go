@@ -26,8 +26,8 @@ const (
 func sessionCookieFamily() []Annotation {
 	return []Annotation{{
 		Name: "session-cookie-name",
-		Doc: "Name of the cookie of affinity. Other paths of the same host with the same name share the cookie " +
-			"if its path permits it.",
+		Doc: "The name of the session affinity cookie. Paths on the same host that use the same cookie name share the cookie, if its Path " +
+			"attribute covers them.",
 		Values: fmt.Sprintf("a token (RFC 6265): letters, digits and !#%%&'*+-.^_`~ without spaces; at most %d bytes",
 			maxCookieNameBytes),
 		Default:          "INGRESSCOOKIE",
@@ -45,8 +45,8 @@ func sessionCookieFamily() []Annotation {
 		NoEffectReason: reasonIfAffinityOff,
 	}, {
 		Name: "session-cookie-path",
-		Doc: "Path attribute of the cookie of affinity. A regular expression cannot be used in a cookie: " +
-			"for such paths the default is \"/\".",
+		Doc: "The Path attribute of the session affinity cookie. It cannot be a regular expression, so the default is \"/\" if the rule's " +
+			"path is one.",
 		Values: fmt.Sprintf("a path that begins with \"/\", without spaces, \";\" and control bytes; at most %d bytes",
 			maxCookiePathBytes),
 		Default:          "the path of the rule",
@@ -63,8 +63,9 @@ func sessionCookieFamily() []Annotation {
 		},
 		NoEffectReason: reasonIfAffinityOff,
 	}, {
-		Name:             "session-cookie-domain",
-		Doc:              "Domain attribute of the cookie of affinity: the client sends the cookie to this name and all names below it.",
+		Name: "session-cookie-domain",
+		Doc: "The Domain attribute of the session affinity cookie. The client sends the cookie to this domain and all its " +
+			"subdomains.",
 		Values:           "a DNS name; a dot in front is ignored",
 		Default:          "none: the cookie belongs to the host of the request alone",
 		Example:          "example.com",
@@ -80,8 +81,9 @@ func sessionCookieFamily() []Annotation {
 		},
 		NoEffectReason: reasonIfAffinityOff,
 	}, {
-		Name:             "session-cookie-expires",
-		Doc:              "Expires attribute of the cookie of affinity, in seconds after the answer. Clients prefer session-cookie-max-age.",
+		Name: "session-cookie-expires",
+		Doc: "Sets the Expires attribute of the session affinity cookie to this many seconds after the response. If " +
+			"session-cookie-max-age is also set, clients use that instead.",
 		Values:           cookieAgeValues(),
 		Default:          "none: the cookie ends with the browser's session",
 		Example:          "172800",
@@ -93,7 +95,7 @@ func sessionCookieFamily() []Annotation {
 		NoEffectReason:   reasonIfAffinityOff,
 	}, {
 		Name:             "session-cookie-max-age",
-		Doc:              "Max-Age attribute of the cookie of affinity.",
+		Doc:              "The Max-Age attribute of the session affinity cookie.",
 		Values:           cookieAgeValues(),
 		Default:          "none: the cookie ends with the browser's session",
 		Example:          "172800",
@@ -124,7 +126,7 @@ func sessionCookieFamily() []Annotation {
 		},
 	}, {
 		Name:             "session-cookie-secure",
-		Doc:              "Secure attribute of the cookie of affinity, whatever the scheme of the request.",
+		Doc:              "Sets the Secure attribute of the session affinity cookie, whether the request used HTTP or HTTPS.",
 		Values:           BooleanValues,
 		Default:          "Secure when the request came over https",
 		Example:          "true",
@@ -135,7 +137,7 @@ func sessionCookieFamily() []Annotation {
 		NoEffectReason:   reasonIfAffinityOff,
 	}, {
 		Name:             "session-cookie-change-on-failure",
-		Doc:              "If the endpoint of a client fails, binds the client to the endpoint that answered instead.",
+		Doc:              "If a session's endpoint fails, the session moves to the endpoint that served the request instead.",
 		Values:           BooleanValues,
 		Default:          "false: the client goes back to its own endpoint",
 		Example:          "true",
@@ -211,7 +213,7 @@ func sessionCookieSameSite() Annotation {
 	words := []string{string(model.SameSiteNone), string(model.SameSiteLax), string(model.SameSiteStrict)}
 	return Annotation{
 		Name:             "session-cookie-samesite",
-		Doc:              "SameSite attribute of the cookie of affinity. Browsers only accept None together with Secure.",
+		Doc:              "The SameSite attribute of the session affinity cookie. Browsers accept None only together with Secure.",
 		Values:           WordValues(words),
 		Default:          "none: the browser decides",
 		Example:          "Lax",

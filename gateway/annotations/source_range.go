@@ -39,8 +39,8 @@ func (s *SourceRanges) AllowedIPs() *model.IPAllowList {
 func sourceRange(name, doc string, selectField func(*SourceRanges) *[]netip.Prefix) Annotation {
 	return Annotation{
 		Name: name,
-		Doc: doc + " The address is that of the connection, or the one that a trusted proxy names (trustedProxies, useForwardedHeaders). " +
-			"Redirects to https are answered before the list is checked.",
+		Doc: doc + " The client IP is the source address of the connection, or the address that a trusted proxy reports (see trustedProxies " +
+			"and useForwardedHeaders). The redirect to HTTPS happens before the list is checked.",
 		Values:          fmt.Sprintf("networks and addresses of IPv4 and IPv6 with commas between them, at most %d", MaxNetworks),
 		Default:         "all addresses are allowed",
 		Example:         "10.0.0.0/8, 2001:db8::/32, 192.0.2.7",

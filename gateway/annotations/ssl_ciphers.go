@@ -10,8 +10,8 @@ import (
 func cipherFamily() []Annotation {
 	return []Annotation{{
 		Name: "ssl-ciphers",
-		Doc: "Ciphers that clients of the host may use up to TLS 1.2. Only the namespace of the host's oldest Ingress can set them. " +
-			"A change reloads nginx.",
+		Doc: "The ciphers that clients may use for this host with TLS 1.2 and older. Only Ingresses in the same namespace as the host's " +
+			"oldest Ingress can set them. A change reloads nginx.",
 		Values:  `a cipher list of OpenSSL: names separated by ":", "," or spaces`,
 		Default: "ECDHE with AES-GCM or ChaCha20", Example: "ECDHE+AES256:!SHA1", Risk: Low, Scope: Host,
 		DefaultIfInvalid: true,

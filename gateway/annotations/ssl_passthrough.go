@@ -4,10 +4,9 @@ package annotations
 func sslPassthrough() Annotation {
 	return Annotation{
 		Name: "ssl-passthrough",
-		Doc: "Sends TLS connections for the hosts of the Ingress, by their server name and without decrypting them, " +
-			"to the backend of the path /. " +
-			"Source ranges apply to the connections. With authentication on the host, it is refused and TLS ends at the gateway. " +
-			"Other paths and annotations apply to plain HTTP only.",
+		Doc: "Passes TLS connections for the hosts of the Ingress to the backend of the path /, without decrypting them. Connections are " +
+			"matched by their server name (SNI). The source range annotations apply to these connections, but other paths and annotations apply " +
+			"only to plain HTTP. If the host uses authentication, headgate refuses passthrough and terminates TLS itself.",
 		Values:           BooleanValues,
 		Default:          "false",
 		Example:          "true",

@@ -24,8 +24,8 @@ const DirectReturn = ServicePrefix + "/direct-return"
 // in v, which holds all parsed annotations of the Service. (The type of v is also called Values, but is unrelated to that field.) Boolean
 // and Word build a Parse function from a setter. v.balancing() returns the load-balancing settings in v.
 func streamFamily() []Annotation {
-	const proxiedNote = " Such connections are proxied instead of forwarded by the kernel, and end when their edge host dies. " +
-		"HTTP and UDP are not affected."
+	const proxiedNote = " With this annotation, TCP connections are proxied instead of forwarded by the kernel, so they close if their " +
+		"edge host fails. HTTP and UDP are not affected."
 	versions := []string{"off", "v1", "v2"} // the index is the PROXY protocol version
 	booleanAnnotation := func(name, doc string, set func(*Values, bool)) Annotation {
 		return Annotation{
@@ -44,8 +44,9 @@ func streamFamily() []Annotation {
 		}),
 		{
 			Name: "direct-return",
-			Doc: "Hands the packets of a load balancer with externalTrafficPolicy: Local to the nodes unchanged, so that its pods see " +
-				"the addresses of clients. With true, also on an address that it shares with ports that have no direct return.",
+			Doc: "Forwards packets to the nodes unchanged, so that pods see the client IP. The Service must be a load balancer with " +
+				"externalTrafficPolicy: Local. An explicit true applies even if the Service shares its IP address with ports that do not use " +
+				"direct return.",
 			Values: BooleanValues, Default: "loadBalancer.directReturn", Example: "true", Risk: Low, Scope: Service,
 			Parse: Boolean(func(v *Values, on bool) {
 				v.balancing().Stream.DirectReturn = claim.No // explicitly off, which differs from not set
@@ -70,7 +71,8 @@ var (
 // AddressAnnotations declares the annotations with which a Service of type LoadBalancer requests its IP addresses.
 // They have the same names as in MetalLB.
 func AddressAnnotations() []Annotation {
-	const aliasNote = " It is also read with the prefixes metallb.io and metallb.universe.tf, and under Cilium's name for it."
+	const aliasNote = " headgate also accepts this annotation with the prefixes metallb.io and metallb.universe.tf, and accepts Cilium's " +
+		"equivalent."
 	patternParser := func(pattern *regexp.Regexp, expected string, set func(*Values, string)) func(string, *Values) error {
 		return func(value string, into *Values) error {
 			if !pattern.MatchString(value) {

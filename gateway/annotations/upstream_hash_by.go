@@ -35,11 +35,10 @@ func hashVariables() []string {
 func hashAnnotations() []Annotation {
 	return []Annotation{{
 		Name: "upstream-hash-by",
-		Doc: "Picks the endpoint by a consistent hash of the request. Requests with the same value reach the same endpoint; " +
-			"when endpoints come or " +
-			"go, only their share moves. nginx variables, written $name or ${name}, can be combined with each other and with text. If " +
-			"all of them are empty, the request gets any endpoint. With compat.ingressNginx.sameEndpoints, " +
-			"it gets the one that ingress-nginx picks.",
+		Doc: "Picks the endpoint by consistent hashing of this key, so requests with the same key reach the same endpoint. When an endpoint " +
+			"is added or removed, only its share of the keys moves. The key can combine text and nginx variables, written as $name or ${name}. " +
+			"If all the variables are empty, the request can go to any endpoint. With compat.ingressNginx.sameEndpoints, headgate picks the " +
+			"same endpoint as ingress-nginx.",
 		Values: fmt.Sprintf("text with at least one of $%s, $http_NAME, $cookie_NAME or $arg_NAME; at most %d bytes and %d parts",
 			strings.Join(hashVariables(), ", $"), maxHashBytes, maxHashParts),
 		Default:          "load-balance picks the endpoint",

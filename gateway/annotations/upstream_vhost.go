@@ -23,9 +23,9 @@ func upstreamVhost() Annotation {
 	}
 	return Annotation{
 		Name: "upstream-vhost",
-		Doc: "Host header for endpoints, instead of that of the request. X-Forwarded-Host keeps the original. $host is the host of the " +
-			"request without its port, $namespace and $ingress_name are those of the Ingress, $service_name and $service_port those " +
-			"of the Service of the path. $http_host alone is the default.",
+		Doc: "Replaces the Host header that is sent to the backend. X-Forwarded-Host keeps the original value. $host is the request's " +
+			"hostname without the port. $namespace and $ingress_name refer to the Ingress, and $service_name and $service_port to the path's " +
+			"Service. The value $http_host on its own selects the default behavior.",
 		Values: "a host, with or without a port, of letters, digits, \".\", \"-\" and \"_\", in which " + strings.Join(names, ", ") +
 			" may stand; at most 253 bytes",
 		Default: "the Host of the request",

@@ -4,10 +4,10 @@ package annotations
 func useRegex() Annotation {
 	return Annotation{
 		Name: "use-regex",
-		Doc: "Reads the paths of the Ingress as regular expressions (PCRE). As in ingress-nginx, this changes the whole host: all its " +
-			"paths are matched from the start of the request path, without regard to case, longer ones first, whatever their " +
-			"pathType. Paths of other Ingresses of the host also match literally. A path without an end anchor also matches longer " +
-			"paths that begin with it.",
+		Doc: "Treats the paths of the Ingress as regular expressions (PCRE). As in ingress-nginx, this affects every path on the host, " +
+			"regardless of its pathType: paths are matched case-insensitively from the start of the request path, longest first. The paths of " +
+			"other Ingresses on the host also match as literal text. A path that does not end in $ matches as a prefix, so /api also matches " +
+			"/apidocs.",
 		Values:  `"true" or "false"`,
 		Default: "false",
 		Example: "true",

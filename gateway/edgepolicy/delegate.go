@@ -21,7 +21,7 @@ const (
 // paths. After parsing, the keys of Paths have no trailing slash, so the root is "".
 type Delegation struct {
 	Host  string              `json:"host" required:"true" doc:"A host name, or a wildcard such as *.example.com for all names below it. The most specific entry counts."`
-	Paths map[string][]string `json:"paths" required:"true" doc:"For each path prefix, the namespaces that may serve it, such as /blog: [blog, team-*]. The longest prefix counts. The namespace of the policy may serve all paths, and only it may serve those without a prefix here."`
+	Paths map[string][]string `json:"paths" required:"true" doc:"Maps each path prefix to the namespaces that may serve it, such as /blog: [blog, team-*]. The longest matching prefix applies. The policy's own namespace may serve all paths, and is the only one that may serve paths that match no prefix."`
 }
 
 // Extent describes the set of request paths that a routing rule can match.

@@ -21,9 +21,9 @@ import (
 
 // Frame holds the common fields of the spec, which apply to the policy as a whole, as opposed to its feature blocks.
 type Frame struct {
-	ShareWith []string     `json:"shareWith" doc:"The other namespaces whose objects may name the policy. A * stands for any characters."`
-	Except    []Exception  `json:"except" doc:"Requests that the checks of this policy let through. A request must match all fields of one entry."`
-	Delegate  []Delegation `json:"delegate" doc:"Gives the paths of hosts to namespaces. A match outside the paths of its namespace is not served. Hosts without an entry are free."`
+	ShareWith []string     `json:"shareWith" doc:"The other namespaces whose objects may reference this policy. A * matches any characters."`
+	Except    []Exception  `json:"except" doc:"Exempts requests from the checks of this policy. A request is exempt if it matches all fields of at least one entry."`
+	Delegate  []Delegation `json:"delegate" doc:"Restricts which namespaces may serve which paths of a hostname. If a route matches a path that is not delegated to its namespace, that match is not served. Hostnames without an entry are not restricted."`
 }
 
 // Policy is one parsed version of an EdgePolicy. It is immutable. Its references to other objects, such as Secrets, are not resolved.

@@ -73,17 +73,17 @@ func Typed() []Annotation {
 	return []Annotation{
 		{
 			Name: "allow-methods", Values: "methods", Example: "GET, POST",
-			Doc:   "Other methods get 405. GET includes HEAD.",
+			Doc:   "Allows only these request methods. Other methods get 405. Allowing GET also allows HEAD.",
 			level: inServer, RestrictsAccess: true, linePattern: methodList, build: allowMethods,
 		},
 		{
 			Name: "deny-paths", Values: "paths", Example: "/metrics, /admin",
-			Doc:   "These paths and all below them get 403, in any case and encoding.",
+			Doc:   "Returns 403 for these paths and all paths below them, regardless of letter case and URL encoding.",
 			level: inServer, RestrictsAccess: true, linePattern: pathList, build: denyPaths,
 		},
 		{
 			Name: "deny-user-agents", Values: "one regular expression per line", Example: "bot|crawler",
-			Doc:   "A User-Agent that matches, in any case, gets 403.",
+			Doc:   "Returns 403 if the User-Agent header matches one of the expressions. Matching is case-insensitive.",
 			level: inServer, RestrictsAccess: true, linePattern: anyLine,
 			build: func(groups []string) []directive {
 				return ifBlock("$http_user_agent", "~*", groups[0], singleDirective("return", "403"))
@@ -91,7 +91,7 @@ func Typed() []Annotation {
 		},
 		{
 			Name: "require-headers", Values: "one `Name: value` per line", Example: "X-Edge-Key: k-100",
-			Doc:   "Requests that lack one of them get 403.",
+			Doc:   "Returns 403 unless the request has all of these headers with these values.",
 			level: inServer, RestrictsAccess: true, linePattern: nameAndValue,
 			build: func(groups []string) []directive {
 				name, value := groups[0], groups[1]
@@ -102,7 +102,7 @@ func Typed() []Annotation {
 		{
 			Name: "respond", Values: "one `PATH STATUS TYPE TEXT` per line; `\\n` is a line break",
 			Example: `/robots.txt 200 text/plain Disallow: /\n`,
-			Doc:     "Fixed answers. They need no authentication.",
+			Doc:     "Returns a fixed response for each listed path, without requiring authentication.",
 			level:   inConfigSnippet, linePattern: responseLine,
 			build: func(groups []string) []directive {
 				path, status, contentType, body := groups[0], groups[1], groups[2], groups[3]
@@ -119,7 +119,7 @@ func Typed() []Annotation {
 		},
 		{
 			Name: "rewrites", Values: "one `REGEX PATH` per line", Example: "^/api/(.*) /$1",
-			Doc:   "The first line that matches gives the path for the backend, instead of rewrite-target.",
+			Doc:   "Rewrites the path that is sent to the backend. The first matching line applies, and overrides rewrite-target.",
 			level: inConfigSnippet, linePattern: rewriteLine, build: withGroups("rewrite", "break"),
 		},
 		{
@@ -139,7 +139,7 @@ func Typed() []Annotation {
 		},
 		{
 			Name: "response-headers", Values: headerLinesHelp, Example: "X-Frame-Options: DENY",
-			Doc:   "Sets headers of every response. With `snippets: ignore`, only allowedResponseHeaders can be set.",
+			Doc:   "Sets headers on every response. With `snippets: ignore`, only the headers listed in allowedResponseHeaders can be set.",
 			level: inServer, linePattern: nameAndValue,
 			build: func(groups []string) []directive {
 				return singleDirective("more_set_headers", groups[0]+": "+groups[1])
@@ -163,7 +163,7 @@ func Typed() []Annotation {
 		},
 		{
 			Name: "replace-body", Values: "one `TEXT => REPLACEMENT` per line", Example: `href="/ => href="/shop/`,
-			Doc:   "Replaces each occurrence in HTML. The backend is asked not to compress.",
+			Doc:   "Replaces every occurrence of the text in HTML responses. headgate asks the backend for uncompressed responses.",
 			level: inConfigSnippet, linePattern: replaceLine,
 			build: func(groups []string) []directive {
 				return slices.Concat(singleDirective("sub_filter", groups...), singleDirective("sub_filter_once", "off"),

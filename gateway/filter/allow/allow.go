@@ -29,14 +29,14 @@ func Kind() filter.Kind {
 
 // Spec is a rule as users write it, for example {claims: {groups: [admins]}, methods: [GET]}.
 type Spec struct {
-	Claims  map[string][]string `json:"claims" doc:"Each of these claims must have one of its values. A claim may be a list, scope is split at spaces, and a name with dots reaches into objects. email must be verified, and may be written as *@example.com."`
+	Claims  map[string][]string `json:"claims" doc:"Maps claim names to allowed values. Every listed claim must have one of its allowed values. A claim may hold a list, and the scope claim is split at spaces. A dotted name, such as realm_access.roles, selects a nested claim. The email claim must be verified, and can be matched by domain, as in *@example.com."`
 	Methods []string            `json:"methods" doc:"The request must have one of these methods. GET includes HEAD."`
 	Clients []string            `json:"clients" doc:"The client must be among these addresses, networks and countries."`
 }
 
 // Doc describes the block.
 func (Spec) Doc() string {
-	return "Rules of which a request must match one, in all of its fields. Other requests get 403."
+	return "A list of authorization rules. A request is allowed if it matches all fields of at least one rule. Other requests get 403."
 }
 
 // Filter has one entry for each of the route's policies, from the most general to the most specific. A request must pass all entries.

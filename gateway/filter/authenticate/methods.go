@@ -13,22 +13,23 @@ import (
 // Spec is one element of the list spec.authenticate in an EdgePolicy, as users write it, such as {jwt: {...}}.
 // Exactly one field must be set.
 type Spec struct {
-	JWT *jwt.Spec `json:"jwt" doc:"Admits requests with a signed JSON Web Token. Its claims are those of the request, and it is passed on to the backend."`
+	JWT *jwt.Spec `json:"jwt" doc:"Authenticates requests by a signed JSON Web Token (JWT). The token's claims become the claims of the request, and the token is passed on to the backend."`
 
-	APIKey *apikey.Spec `json:"apiKey" doc:"Admits the consumers of a Secret by a key in a header. The claim sub is the consumer."`
+	APIKey *apikey.Spec `json:"apiKey" doc:"Authenticates requests by an API key in a header, checked against a Secret. The sub claim is set to the name of the key's consumer."`
 
-	Basic *basic.Spec `json:"basic" doc:"Admits the users of a Secret by their passwords. The claim sub is the user."`
+	Basic *basic.Spec `json:"basic" doc:"Authenticates users with HTTP basic authentication, checked against a Secret. The sub claim is set to the username."`
 
 	External *external.Spec `json:"external" doc:"Asks a server about each request, as the annotation auth-url does."`
 
 	HMAC *hmac.Spec `json:"hmac" doc:"Admits webhooks whose body is signed with a shared secret."`
 
-	OIDC *oidc.Spec `json:"oidc" doc:"Has browsers log in at an OpenID Connect provider. The claims are those of the ID token and of userinfo."`
+	OIDC *oidc.Spec `json:"oidc" doc:"Sends browsers to an OpenID Connect provider to log in. The claims come from the ID token and the userinfo endpoint."`
 }
 
 // Doc describes the block.
 func (Spec) Doc() string {
-	return "The ways in which a client may prove who it is. They are tried in order, and one suffices. Other requests get 401."
+	return "The accepted authentication methods. They are tried in order, and a request needs to pass only one. Requests that pass none " +
+		"get 401."
 }
 
 // Method is the form of a Spec that is pushed to the proxy. Each JSON name is also a folder in lua/headgate/filter/authenticate.

@@ -68,8 +68,8 @@ func declareAnnotations() []annotations.Annotation {
 	// Family declares a group of annotations that are parsed into one value. Here that value is a Password, which starts out empty.
 	passwordFamily := annotations.Family(Password{}, []annotations.Of[Password]{{
 		Name: authTypeName,
-		Doc: "Asks clients for the name and password of a user in auth-secret; others get 401. " +
-			"The backend does not get the header Authorization.",
+		Doc: "Requires the username and password of a user in auth-secret. Requests without valid credentials get 401. The Authorization " +
+			"header is not passed to the backend.",
 		Values: annotations.WordValues(types), Default: "none", Example: "basic", Risk: annotations.Low,
 		// Word accepts one of the listed words, and passes it to the function that stores it.
 		Parse: annotations.Word(types, func(v *Password, word string) { v.Digest = word == "digest" }),
@@ -81,8 +81,8 @@ func declareAnnotations() []annotations.Annotation {
 		},
 	}, {
 		Name: "auth-secret",
-		Doc: "The Secret with the users of auth-type. It has type Opaque and is in the namespace of the Ingress. Without " +
-			"auth-type, and while the Secret is missing or has no valid user, the paths return 503.",
+		Doc: "The Secret that holds the users for auth-type. It must have the type Opaque and be in the namespace of the Ingress. The paths " +
+			"return 503 if auth-type is not set, or if the Secret is missing or has no valid user.",
 		Values: "name or namespace/name", Default: "none", Example: "basic-auth", Risk: annotations.Medium,
 		Needs:              authTypeName, // This annotation depends on auth-type.
 		ImpliesRestriction: true,         // The paths fail closed if this annotation is set without auth-type.
@@ -90,8 +90,8 @@ func declareAnnotations() []annotations.Annotation {
 		Parse: annotations.ParsedBy(annotations.ParseRef, func(v *Password, ref claim.Ref) { v.Secret = ref }),
 	}, {
 		Name: "auth-secret-type",
-		Doc: "How auth-secret holds its users: as a file of htpasswd or htdigest in the key auth, " +
-			"or with a key for each user and the hash as its value.",
+		Doc: "The format of auth-secret. With auth-file, the key auth holds an htpasswd or htdigest file. With auth-map, each key is a " +
+			"username, and its value is the password hash.",
 		Values: annotations.WordValues(formats), Default: "auth-file", Example: "auth-map", Risk: annotations.Low, Needs: authTypeName,
 		Parse: annotations.Word(formats, func(v *Password, word string) { v.OneUserPerEntry = word == "auth-map" }),
 	}, {
@@ -103,9 +103,9 @@ func declareAnnotations() []annotations.Annotation {
 	}})
 	satisfyFamily := annotations.Family(false, []annotations.Of[satisfyAny]{{
 		Name: "satisfy",
-		Doc: "Whether a request must pass all of the lists of client addresses, auth-type and auth-url, " +
-			"or any one of them. With any, clients in " +
-			"allowlist-source-range need not sign in, and all others may, including those in denylist-source-range.",
+		Doc: "Selects whether a request must pass all access checks or just one of them. The checks are the client IP lists, auth-type and " +
+			"auth-url. With any, clients in allowlist-source-range need not sign in. All other clients can get access by signing in, even those " +
+			"in denylist-source-range.",
 		Values: annotations.WordValues(modes), Default: "all", Example: "any", Risk: annotations.Low,
 		DefaultIfInvalid: true, // An invalid value means the default and a warning.
 		Parse:            annotations.Word(modes, func(v *satisfyAny, word string) { *v = word == "any" }),

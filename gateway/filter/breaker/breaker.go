@@ -25,9 +25,9 @@ func Kind() filter.Kind {
 // Spec is the block as users write it.
 type Spec struct {
 	Failures    string `json:"failures" default:"50%" doc:"The share of failed requests that opens the breaker. A request fails with a status of 500 or more, a broken connection or a time-out."`
-	Window      string `json:"window" default:"10s" doc:"The time over which that share is measured."`
-	MinRequests int    `json:"minRequests" default:"10" doc:"The breaker stays closed while the window has fewer requests."`
-	Pause       string `json:"pause" default:"30s" doc:"How long an open breaker answers 503. Then one trial request closes it, or begins another pause."`
+	Window      string `json:"window" default:"10s" doc:"The time window over which the share of failed requests is measured."`
+	MinRequests int    `json:"minRequests" default:"10" doc:"The minimum number of requests in the window before the breaker can open."`
+	Pause       string `json:"pause" default:"30s" doc:"How long an open breaker returns 503. After that, one trial request is let through. If it succeeds, the breaker closes. Otherwise another pause begins."`
 }
 
 // Doc describes the block.

@@ -32,19 +32,19 @@ func Kind() filter.Kind {
 
 // Spec is the block as users write it.
 type Spec struct {
-	TTL           string   `json:"ttl" doc:"How long an answer is fresh if it has neither max-age, s-maxage nor Expires, such as 5m. It applies to the statuses 200, 203, 204, 301, 308, 404 and 410. Without it, such answers are not stored."`
-	Stale         string   `json:"stale" doc:"How long an expired answer is still served while a new one is fetched in the background. The backend's stale-while-revalidate and must-revalidate take precedence."`
-	StaleIfError  string   `json:"staleIfError" doc:"How long an expired answer is still served while the backend fails or has no endpoints. Without it, stale applies. The backend's stale-if-error and must-revalidate take precedence."`
-	KeyHeaders    []string `json:"keyHeaders" doc:"Request headers whose values get separate answers, beside those that the backend names in Vary. Cookie or a credential in this list no longer keeps a request from the cache."`
-	IgnoreCookies []string `json:"ignoreCookies" doc:"Cookies that do not change the answer; a name may end in *. A request with any other cookie goes past the cache."`
-	Version       int64    `json:"version" doc:"Raise it to purge the stored answers on all hosts."`
-	Disabled      bool     `json:"disabled" doc:"Turns off the cache that an outer policy gives."`
+	TTL           string   `json:"ttl" doc:"How long a response stays fresh if it has no max-age, s-maxage or Expires, for example 5m. This applies to the statuses 200, 203, 204, 301, 308, 404 and 410. If ttl is not set, such responses are not cached."`
+	Stale         string   `json:"stale" doc:"How long an expired response is still served while a new one is fetched in the background. The backend's stale-while-revalidate and must-revalidate take precedence."`
+	StaleIfError  string   `json:"staleIfError" doc:"How long an expired response is still served while the backend fails or has no endpoints. The default is the value of stale. The backend's stale-if-error and must-revalidate take precedence."`
+	KeyHeaders    []string `json:"keyHeaders" doc:"Request headers to add to the cache key, in addition to those that the backend lists in Vary. If you list Cookie or a credential header, requests with that header no longer bypass the cache."`
+	IgnoreCookies []string `json:"ignoreCookies" doc:"Cookies that do not affect the response. A name may end in the wildcard *. A request with any other cookie bypasses the cache."`
+	Version       int64    `json:"version" doc:"Increase this number to purge the cached responses on all edge hosts."`
+	Disabled      bool     `json:"disabled" doc:"Turns off caching that a less specific policy, such as the Gateway's, has turned on."`
 }
 
 // Doc describes the block.
 func (Spec) Doc() string {
-	return "Stores answers to GET and HEAD on the disk of each host. All checks run before each hit, " +
-		"and each authenticated user has separate answers."
+	return "Caches responses to GET and HEAD requests on the disk of each edge host. All checks run before every cache hit, and each " +
+		"authenticated user has separate cache entries."
 }
 
 // Filter holds a route's cache settings as they are pushed to the proxy. Durations are in seconds.

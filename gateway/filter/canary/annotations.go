@@ -48,20 +48,22 @@ func declareAnnotations() []annotations.Annotation {
 	affinityBehaviors := []string{"sticky", "legacy"}
 	return annotations.Family(settings{}, []annotations.Of[settings]{{
 		Name: "canary",
-		Doc: "Makes this Ingress a canary. Its backends get some requests of the Ingress in the same namespace that has the same host, path " +
-			"and path type. A sticky session decides first, then header, cookie and weight. A path may have several canaries. Only the " +
-			"annotations for canaries, balancing and affinity are read; all others, including access control, come from the main Ingress.",
+		Doc: "Marks this Ingress as a canary. It receives part of the traffic of the main Ingress, which is the one with the same namespace, " +
+			"host, path and path type. The order of precedence is sticky session, header, cookie, weight. A path may have several canaries. " +
+			"Only the canary, load-balancing and affinity annotations are read from a canary. All others, including access control, come from " +
+			"the main Ingress.",
 		Values: annotations.BooleanValues, Default: "false", Example: "true", Risk: annotations.Low,
 		Parse: annotations.Boolean(func(v *settings, on bool) { v.Enabled = on }),
 	}, {
-		Name:   "canary-weight",
-		Doc:    "Share of the requests that go to the canary at random, out of canary-weight-total. A larger value means all requests.",
+		Name: "canary-weight",
+		Doc: "The share of requests that are sent to the canary at random, out of canary-weight-total. For example, 10 out of 100 is 10%. " +
+			"A weight above the total sends all requests to the canary.",
 		Values: annotations.NumberValues(0, maxWeight), Default: "0", Example: "10", Risk: annotations.Low,
 		DefaultIfInvalid: true, NoEffectReason: requiresCanary,
 		Parse: annotations.Number(0, maxWeight, func(v *settings, n int) { v.Weight = n }),
 	}, {
 		Name:   "canary-weight-total",
-		Doc:    "The canary-weight that stands for all requests.",
+		Doc:    "The total weight. A canary whose canary-weight equals this value receives all requests.",
 		Values: annotations.NumberValues(defaultWeightTotal, maxWeight), Default: "100", Example: "1000", Risk: annotations.Low,
 		DefaultIfInvalid: true, NoEffectReason: requiresCanary,
 		Parse: annotations.Number(defaultWeightTotal, maxWeight, func(v *settings, n int) { v.Total = n }),
@@ -99,8 +101,8 @@ func declareAnnotations() []annotations.Annotation {
 		Parse:            annotations.CheckedText(annotations.CheckCookieName, func(v *settings, name string) { v.Cookie = name }),
 	}, {
 		Name: "affinity-canary-behavior",
-		Doc: `With "sticky", a canary inherits the affinity of its main Ingress, and a session that began on the canary stays there. ` +
-			`With "legacy", neither holds. Write it on the canary.`,
+		Doc: "Set this annotation on the canary. With \"sticky\", the canary inherits the session affinity of its main Ingress, and a " +
+			"session that began on the canary stays there. \"legacy\" turns off both behaviors.",
 		Values: annotations.WordValues(affinityBehaviors), Default: "sticky", Example: "legacy", Risk: annotations.Low,
 		DefaultIfInvalid: true,
 		Parse:            annotations.Word(affinityBehaviors, func(v *settings, word string) { v.IgnoreSessions = word == "legacy" }),

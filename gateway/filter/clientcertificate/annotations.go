@@ -64,16 +64,18 @@ func declareAnnotations() []annotations.Annotation {
 	verifyModes := []string{"on", "optional", "optional_no_ca", "off"}
 	return annotations.Family(settings{}, []annotations.Of[settings]{{
 		Name: secretAnnotation,
-		Doc: "Asks the clients of the host for a certificate, and verifies it with ca.crt and the optional ca.crl of this Secret. The backend " +
-			"gets the headers ssl-client-verify, ssl-client-subject-dn and ssl-client-issuer-dn. It also applies to other Ingresses of the " +
-			"host, except older ones of other namespaces. If the Secret is missing or broken, the paths return 503. A change reloads nginx.",
+		Doc: "Enables client certificate authentication (mTLS) for the host. Certificates are verified against ca.crt and the optional " +
+			"ca.crl in this Secret. The backend gets the headers ssl-client-verify, ssl-client-subject-dn and ssl-client-issuer-dn. The " +
+			"annotation also applies to other Ingresses on the host, except older ones in other namespaces. If the Secret is missing or " +
+			"invalid, the paths return 503. A change reloads nginx.",
 		Values:  "namespace/name or name of a Secret in the namespace of the Ingress",
 		Default: "no client certificates", Example: "shop/clients", Risk: annotations.Medium, Scope: annotations.Host,
 		Parse: annotations.Reference(func(v *settings) *claim.Ref { return &v.Secret }),
 	}, {
 		Name: "auth-tls-verify-client",
-		Doc: `"on" answers 400 without a valid certificate. "optional" also admits clients without any, and "optional_no_ca" also those ` +
-			`whose issuer is unknown: the backend must then check ssl-client-verify. "off" asks for none.`,
+		Doc: "With \"on\", clients without a valid certificate get 400. \"optional\" also allows clients that send no certificate, and " +
+			"\"optional_no_ca\" additionally allows certificates from an unknown issuer. The backend must then check the ssl-client-verify " +
+			"header. With \"off\", no certificate is requested.",
 		Values: annotations.WordValues(verifyModes), Default: "on", Example: "optional", Risk: annotations.Medium, Scope: annotations.Host,
 		// An invalid value falls back to the default. That is safe, because the default is the strictest value.
 		DefaultIfInvalid: true, NoEffectReason: missingCAReason,

@@ -21,14 +21,14 @@ func Kind() filter.Kind {
 
 // Spec is the block as users write it.
 type Spec struct {
-	Allow []string `json:"allow" doc:"Addresses, networks and countries (ISO 3166-1, such as DE) that are admitted; without it, all are. Write Norway as \"NO\", in quotes."`
-	Deny  []string `json:"deny" doc:"Those that are refused, even if allow lists them. An address that the database does not know is in no country."`
+	Allow []string `json:"allow" doc:"The IP addresses, networks and countries (ISO 3166-1 codes, such as DE) to allow. If this field is not set, all are allowed. Write Norway as \"NO\", in quotes."`
+	Deny  []string `json:"deny" doc:"The IP addresses, networks and countries to reject, even if allow lists them. An address that is not in the GeoIP database matches no country."`
 }
 
 // Doc describes the block.
 func (Spec) Doc() string {
-	return "Admits clients by address and country, and answers 403 to all others. " +
-		"The address is that of the connection, or the one that a trusted proxy names. Countries need geoipDatabase on the edge hosts."
+	return "Allows clients by IP address and country, and returns 403 to all others. The client IP is the source address of the " +
+		"connection, or the address that a trusted proxy reports. To match countries, set geoipDatabase on the edge hosts."
 }
 
 // Filter has one entry for each of the route's policies. A client must pass all entries.

@@ -26,8 +26,8 @@ type Spec bool
 
 // Doc describes the block.
 func (Spec) Doc() string {
-	return "true compresses text, JSON, XML, scripts and fonts with gzip for clients that accept it. false turns off the compression that " +
-		"the configuration or a policy further out has turned on."
+	return "If true, text, JSON, XML, scripts and fonts are compressed with gzip for clients that accept it. If false, compression is " +
+		"off, even if the host's configuration or a less specific policy turns it on."
 }
 
 // Filter holds the parsed block until its method Fit applies the setting to a route. It is never pushed to the proxy.

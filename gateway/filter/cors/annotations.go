@@ -83,8 +83,8 @@ func nameListParser(pattern *regexp.Regexp, field func(*settings) *string) func(
 func declareAnnotations() []annotations.Annotation {
 	list := []annotations.Of[settings]{{
 		Name: "cors-allow-origin",
-		Doc: "Origins that get the CORS headers. Other requests are served without them. A wrong entry is ignored; if all are wrong, no " +
-			"origin is allowed. With a list, responses carry Vary: Origin.",
+		Doc: "The origins that are allowed by CORS. Requests from other origins are served without CORS headers. Invalid entries are " +
+			"ignored, and if all entries are invalid, no origin is allowed. If the value is a list of origins, responses include Vary: Origin.",
 		Values: fmt.Sprintf(
 			`"*", or up to %d of scheme://host[:port] and "null", separated by commas; "*." in front of a host stands for one label`,
 			annotations.MaxEntries),
@@ -120,8 +120,8 @@ func declareAnnotations() []annotations.Annotation {
 	defaults := settings{Filter: Filter{Methods: defaultMethods, Headers: defaultHeaders, Credentials: true, MaxAge: defaultMaxAge}}
 	return annotations.Family(defaults, append(list, annotations.Of[settings]{
 		Name: "enable-cors",
-		Doc: "Adds the CORS headers to all responses for an allowed origin, including errors, and answers its OPTIONS requests with 204, " +
-			"before redirects, limits and authentication.",
+		Doc: "Adds CORS headers to all responses for an allowed origin, including error responses. OPTIONS requests from such an origin get " +
+			"204, before redirects, limits and authentication apply.",
 		Values: annotations.BooleanValues, Default: "false", Example: "true", Risk: annotations.Low, DefaultIfInvalid: true,
 		Parse: annotations.Boolean(func(v *settings, on bool) { v.Enabled = on }),
 	}))

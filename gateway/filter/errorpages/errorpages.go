@@ -128,18 +128,18 @@ func fromIngress(in *filter.Ingress) {
 func declareAnnotations() []annotations.Annotation {
 	return annotations.Family(Filter{}, []annotations.Of[Filter]{{
 		Name: statusesAnnotation,
-		Doc: "Replaces responses with these statuses, of endpoints or of the gateway, by the response of default-backend, " +
-			"or else of errorBackend " +
-			"in headgate.yaml. That Service is asked for \"/\" over HTTP without a body, with X-Code, X-Format, X-Original-URI, X-Namespace, " +
-			"X-Ingress-Name, X-Service-Name and X-Service-Port; its status is final. Without one, " +
-			"the gateway sends a plain page with the original status.",
+		Doc: "Replaces responses that have these statuses with an error page, whether they come from the backend or from headgate. The page " +
+			"comes from default-backend or, if that is not set, from errorBackend in headgate.yaml. That Service gets an HTTP request for \"/\" " +
+			"with no body and the headers X-Code, X-Format, X-Original-URI, X-Namespace, X-Ingress-Name, X-Service-Name and X-Service-Port. The " +
+			"client gets the status that the Service returns. If neither Service is set, headgate sends a plain page with the original status.",
 		Values: "statuses from 400 to 599 except 499, separated by commas", Default: "none", Example: "404,503",
 		Risk: annotations.Low, DefaultIfInvalid: true,
 		Parse: parseStatuses,
 	}, {
 		Name: "default-backend",
-		Doc: "Service whose first port answers while the Service of a path is missing or has no endpoints. It gets the request as it is, with " +
-			"X-Code: 503 and the other headers of custom-http-errors, whose pages it also serves.",
+		Doc: "A fallback Service that handles requests, on its first port, while a path's own Service is missing or has no endpoints. It " +
+			"gets the original request, plus X-Code: 503 and the other headers listed under custom-http-errors. It also serves the error pages " +
+			"for custom-http-errors.",
 		Values: "the name of a Service in the namespace of the Ingress", Default: "none", Example: "sorry", Risk: annotations.Low,
 		DefaultIfInvalid: true,
 		Parse: func(value string, into *Filter) error {
@@ -150,7 +150,8 @@ func declareAnnotations() []annotations.Annotation {
 			return nil
 		},
 	}, {
-		Name: "disable-proxy-intercept-errors", Doc: "Limits custom-http-errors to errors of the gateway: responses of endpoints pass unchanged.",
+		Name: "disable-proxy-intercept-errors", Doc: "Applies custom-http-errors only to errors that headgate generates. Responses from the " +
+			"backend pass through unchanged.",
 		Values: annotations.BooleanValues, Default: "false", Example: "true", Risk: annotations.Low, DefaultIfInvalid: true,
 		Parse: annotations.Boolean(func(v *Filter, on bool) { v.GatewayErrorsOnly = on }),
 	}})

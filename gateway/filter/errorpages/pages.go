@@ -40,7 +40,8 @@ type Spec struct {
 
 // Doc describes the block.
 func (Spec) Doc() string {
-	return "Pages that replace the errors of backends and of the gateway, including refusals and maintenance. The status stays."
+	return "Custom pages that replace error responses from backends and from headgate, including those for rejected requests and " +
+		"maintenance. The status code does not change."
 }
 
 // Pages is the filter that replaces error responses with static pages from a ConfigMap. The proxy keeps the pages in memory.

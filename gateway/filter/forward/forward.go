@@ -31,8 +31,8 @@ type Spec map[string]string
 
 // Doc describes the block.
 func (Spec) Doc() string {
-	return "Headers for the backend, each with the claim that it holds, such as X-User: email. " +
-		"What a client sends under these names is always removed."
+	return "Passes claims to the backend as request headers. For example, X-User: email sends the email claim in the header X-User. " +
+		"Client headers with these names are always removed."
 }
 
 // Filter has one entry for each of the route's policies, from the most general to the most specific.

@@ -114,8 +114,8 @@ func Annotations() []annotations.Annotation {
 		Parse: annotations.Word(methods, func(v *settings, word string) { v.Method = word }),
 	}, {
 		Name: "auth-signin",
-		Doc: "Redirects clients here (302) instead of answering 401. The URL that they asked for is added as the parameter rd, " +
-			"unless the value has it.",
+		Doc: "Redirects unauthenticated clients to this URL (302) instead of returning 401. The original URL is added as the query parameter " +
+			"rd, unless the value already has that parameter.",
 		Values: "a URL or a path, which may contain variables", Default: "no redirect",
 		Example: "https://$host/oauth2/start?rd=$escaped_request_uri", Risk: annotations.High, DefaultIfInvalid: true,
 		Parse: annotations.ParsedBy(parseSignIn, func(v *settings, t model.Template) { v.SignIn = t }),
@@ -135,23 +135,23 @@ func Annotations() []annotations.Annotation {
 		Values: "text, which may contain variables", Default: "$request_uri", Example: "https://$host/welcome", Risk: annotations.Medium,
 		Parse: annotations.ParsedBy(parsePlainTemplate, func(v *settings, t model.Template) { v.RequestRedirect = t }),
 	}, {
-		Name:   "auth-response-headers",
-		Doc:    "Headers of the answer of auth-url that the backend gets. What the client sent under these names is always removed.",
+		Name: "auth-response-headers",
+		Doc: "The headers that are copied from the auth-url response to the backend request. Client headers with these names are always " +
+			"removed.",
 		Values: fmt.Sprintf("at most %d header names with commas between them", maxAuthHeaders), Default: "none",
 		Example: "Remote-User, Remote-Groups", Risk: annotations.Medium,
 		Parse: annotations.ParsedBy(parseResponseHeaders, func(v *settings, names []string) { v.CopiedResponseHeaders = names }),
 	}, {
 		Name: "auth-proxy-set-headers",
-		Doc: "A ConfigMap in the namespace of the Ingress, or one of sharedConfigMaps, with more headers for the request to auth-url. " +
-			"Values may contain variables; an empty one removes the header. " +
-			"While it is missing or invalid, the paths return 503.",
+		Doc: "A ConfigMap with additional headers for the request to auth-url. It must be in the namespace of the Ingress, or be listed in " +
+			"sharedConfigMaps. Values may contain variables, and an empty value removes the header. While the ConfigMap is missing or invalid, " +
+			"the paths return 503.",
 		Values: "name or namespace/name", Default: "none", Example: "auth-headers", Risk: annotations.Medium,
 		Parse: annotations.ParsedBy(annotations.ParseRef, func(v *settings, ref claim.Ref) { v.HeadersConfigMap = ref }),
 	}, {
 		Name: "auth-snippet",
-		Doc: "Sets headers of the request to auth-url. The text is translated and never reaches nginx.conf. " +
-			"Any other directive closes the paths (503), " +
-			"because the server might admit more clients without it.",
+		Doc: "Sets headers on the request to auth-url. headgate translates the snippet, and never copies it into nginx.conf. An unsupported " +
+			"directive makes the paths fail closed with 503, because the authentication server might allow more clients without it.",
 		Values: "proxy_set_header and auth_request_set directives", Default: "none",
 		Example: "proxy_set_header X-Forwarded-Method $request_method;", Risk: annotations.Critical,
 		Parse: annotations.ParsedBy(parseSnippet, func(v *settings, headers []headerPair) { v.Headers = headers }),
@@ -174,22 +174,24 @@ func Annotations() []annotations.Annotation {
 		Values: annotations.TimeValues(0, time.Hour), Default: "60", Example: "30", Risk: annotations.Low, DefaultIfInvalid: true,
 		Parse: annotations.Seconds(0, time.Hour, func(v *settings, d time.Duration) { v.Keepalive[idleTimeoutMs] = d.Milliseconds() }),
 	}, {
-		Name:   "auth-keepalive-share-vars",
-		Doc:    "Not needed: the request to auth-url always has the variables of the client's request, and the same X-Request-ID.",
+		Name: "auth-keepalive-share-vars",
+		Doc: "This annotation is not needed. The request to auth-url always shares the variables and the X-Request-ID of the client's " +
+			"request.",
 		Values: annotations.BooleanValues, Default: "false", Example: "true", Risk: annotations.Low, DefaultIfInvalid: true,
 		Parse: annotations.Boolean(func(*settings, bool) {}), // the value is validated, but not used
 	}, {
 		Name: "auth-cache-key",
-		Doc: "Caches the answers of auth-url. Requests share an answer if they have the same key, rule, host, method, query, client address, " +
-			"client certificate, cookies and other headers that may hold credentials. " +
-			"A key that names a credential and not $request_uri lends the answer " +
-			"for one path to all others. Nothing is cached for a request that has none of the credentials in the key.",
+		Doc: "Caches the responses of auth-url under this key. Requests share a cached response only if they also have the same rule, host, " +
+			"method, query, client IP, client certificate, cookies and other headers that may hold credentials. If the key contains a " +
+			"credential but not $request_uri, as in $http_authorization, the response for one path is reused for all other paths. Nothing is " +
+			"cached for a request that has none of the credentials that the key names.",
 		Values: "text with variables", Default: "no cache", Example: "$http_authorization$request_uri", Risk: annotations.Medium,
 		DefaultIfInvalid: true,
 		Parse:            annotations.ParsedBy(parsePlainTemplate, func(v *settings, t model.Template) { v.Cache.Key = t }),
 	}, {
-		Name:   "auth-cache-duration",
-		Doc:    "How long answers of auth-url are cached with auth-cache-key, by status. A time without a status is for 200.",
+		Name: "auth-cache-duration",
+		Doc: "How long responses of auth-url are cached, by status, if auth-cache-key is set. A duration without a status applies to " +
+			"status 200.",
 		Values: `statuses or "any", then a time with its unit; several of these with commas between them`, Default: defaultCacheTimes,
 		Example: "200 202 10m, 401 30s", Risk: annotations.Medium,
 		Parse: annotations.ParsedBy(parseCacheTimes, func(v *settings, times []statusAndTTL) { v.Cache.TTLs = times }),
@@ -200,9 +202,9 @@ func Annotations() []annotations.Annotation {
 	defaults := settings{Server: defaultServer(), RedirectParam: defaultRedirectParam}
 	standalone := []annotations.Of[settings]{{
 		Name: authURLName,
-		Doc: "Asks this server about each request, with the client's headers and without the body. 2xx admits the request, " +
-			"401 and 403 go to the client, " +
-			"and any other answer, or none, ends in 500. The host NAME.NAMESPACE.svc[.cluster.local] means the endpoints of that Service.",
+		Doc: "The URL of an external authentication server. It gets the headers of each request, without the body. A 2xx response allows the " +
+			"request, and a 401 or 403 is returned to the client. After any other response, or none, the client gets 500. A host of the form " +
+			"NAME.NAMESPACE.svc[.cluster.local] resolves to the endpoints of that Service.",
 		Values: "an http or https URL; the host may be $host, and path and query may contain variables", Default: "the setting globalAuth.url",
 		Example: "http://oauth2-proxy.auth.svc:4180/oauth2/auth", Risk: annotations.High,
 		Parse: annotations.ParsedBy(annotations.ParseRemoteURL, func(v *settings, u *claim.URL) { v.URL = u }),

@@ -111,7 +111,8 @@ func requestAnnotations() []annotations.Annotation {
 			v.Set = [][2]string{{"X-Forwarded-Prefix", string(t)}}
 		}),
 	}, {
-		Name: "connection-proxy-header", Doc: "Connection header for endpoints that speak HTTP/1. WebSocket requests keep theirs.",
+		Name: "connection-proxy-header", Doc: "The Connection header that is sent to HTTP/1 backends. WebSocket requests keep their own " +
+			"Connection header.",
 		Values: annotations.WordValues(connections), Default: "none", Example: "keep-alive", Risk: annotations.Low, DefaultIfInvalid: true,
 		Parse: annotations.WordOfAnyCase(connections, func(v *Request, word string) { v.Connection = word }),
 	}})

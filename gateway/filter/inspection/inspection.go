@@ -117,9 +117,9 @@ func declareAnnotations() []annotations.Annotation {
 		})
 	return annotations.Family(model.Firewall{}, []annotations.Of[model.Firewall]{{
 		Name: "enable-modsecurity",
-		Doc: "Has ModSecurity inspect requests. As in ingress-nginx it only logs what it finds, unless modsecurity.block is set in " +
-			"headgate.yaml. It needs the package libnginx-mod-http-modsecurity; without it the paths are served uninspected, unless " +
-			"modsecurity.required is set.",
+		Doc: "Inspects requests with ModSecurity. As in ingress-nginx, findings are only logged, unless modsecurity.block is set in " +
+			"headgate.yaml. The package libnginx-mod-http-modsecurity must be installed. If it is missing, the paths are served without " +
+			"inspection, unless modsecurity.required is set.",
 		Values: annotations.BooleanValues, Default: "false", Example: "true", Risk: annotations.Low,
 		Parse: annotations.Boolean(func(v *model.Firewall, on bool) { v.Enabled = on }),
 	}, {
@@ -130,8 +130,8 @@ func declareAnnotations() []annotations.Annotation {
 		Parse:          annotations.Boolean(func(v *model.Firewall, on bool) { v.CoreRules = on }),
 	}, {
 		Name: "modsecurity-transaction-id",
-		Doc: "The unique_id in ModSecurity's messages. $req_id is the X-Request-ID that the backend gets; " +
-			"$request_id ignores one that the client sent.",
+		Doc: "Sets the unique_id in ModSecurity's messages. $req_id is the X-Request-ID that the backend gets. $request_id is always " +
+			"generated, even if the client sent an X-Request-ID.",
 		Values:  "$request_id, $req_id or $http_x_request_id, optionally with $host, $remote_addr, letters, digits and _.:-",
 		Default: "an ID made by ModSecurity", Example: "$request_id", Risk: annotations.High,
 		DefaultIfInvalid: true, NoEffectReason: withoutModSecurity,

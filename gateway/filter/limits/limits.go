@@ -28,10 +28,10 @@ func Kind() filter.Kind {
 // Spec is one limit as users write it.
 type Spec struct {
 	Requests   int64               `json:"requests" required:"true" doc:"How many requests a client may send in the period."`
-	Per        string              `json:"per" required:"true" enum:"second,minute,hour,day,month" doc:"The period. Seconds and minutes refill evenly. Hours, days and months are quotas: they follow the calendar in UTC, and survive restarts."`
-	By         string              `json:"by" default:"address" doc:"Who counts as one client: address, consumer (the same as sub), or the name of a claim. A request without the claim counts for its consumer, and one without a consumer for its address."`
+	Per        string              `json:"per" required:"true" enum:"second,minute,hour,day,month" doc:"The period of the limit. Limits per second or minute refill at a steady rate. Limits per hour, day or month are quotas, which follow the UTC calendar and survive restarts."`
+	By         string              `json:"by" default:"address" doc:"What requests are counted by: address (the client IP), consumer (the same as the sub claim), or the name of a claim. A request without that claim is counted by its consumer, and a request without a consumer by its client IP."`
 	Claims     map[string][]string `json:"claims" doc:"Applies the limit only to requests that have, for each of these claims, one of the values."`
-	IPv6Prefix int                 `json:"ipv6Prefix" default:"64" doc:"IPv6 addresses that agree in this many bits count as one."`
+	IPv6Prefix int                 `json:"ipv6Prefix" default:"64" doc:"IPv6 addresses that share a prefix of this length count as one client."`
 	Scope      string              `json:"scope" default:"host" enum:"host,group" doc:"Whether each edge host counts for itself, or all hosts of the group count together."`
 }
 

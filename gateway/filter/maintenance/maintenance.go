@@ -29,8 +29,8 @@ type Spec struct {
 
 // Doc describes the block.
 func (Spec) Doc() string {
-	return "Answers 503 as long as the block is there; write {} to set no field. " +
-		"The block pages can give the answer a page of your own."
+	return "Returns 503 as long as this block is present. Write maintenance: {} if you need none of its fields. To show your own " +
+		"maintenance page, use the pages block."
 }
 
 // Filter has one entry for each of the route's policies. A client is only served if every entry's Bypass lists it.

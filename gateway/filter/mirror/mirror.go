@@ -196,9 +196,10 @@ func declareAnnotations() []annotations.Annotation {
 		func(f *Filter) bool { return f.URL == nil })
 	return annotations.Family(Filter{IncludesBody: true}, []annotations.Of[Filter]{{
 		Name: "mirror-target",
-		Doc: "Sends a copy of each admitted request, with its credentials, to this URL and ignores the answer. Without a path, the copy " +
-			"has the path and query of the client. NAME.NAMESPACE.svc means the endpoints of that Service. A slow mirror never delays " +
-			"the request: a copy has 10 s, and copies are dropped while too many are under way. The mirror's certificate is not verified.",
+		Doc: "Sends a copy of each allowed request, including its credentials, to this URL and ignores the response. If the URL has no path, " +
+			"the copy keeps the original path and query. A host of the form NAME.NAMESPACE.svc resolves to the endpoints of that Service. A " +
+			"slow mirror never delays the original request: copies time out after 10 s, and are dropped while too many are in progress. The " +
+			"mirror's certificate is not verified.",
 		Values:  "an http or https URL; its path may contain variables such as $request_uri",
 		Default: "no mirror", Example: "http://shadow.shop.svc$request_uri", Risk: annotations.High,
 		DefaultIfInvalid: true,
@@ -208,7 +209,7 @@ func declareAnnotations() []annotations.Annotation {
 		},
 	}, {
 		Name:   "mirror-host",
-		Doc:    "Host header and TLS server name of the copies.",
+		Doc:    "The Host header and TLS server name (SNI) of mirrored requests.",
 		Values: "a host name, optionally with a port", Default: "the host of mirror-target", Example: "shadow.example.com",
 		Risk:             annotations.High,
 		DefaultIfInvalid: true, NoEffectReason: noEffectWithoutTarget,

@@ -52,10 +52,10 @@ func Kind() filter.Kind {
 
 // Spec is one entry of the block.
 type Spec struct {
-	Name     string         `json:"name" required:"true" doc:"A plugin that the administrator has installed. While it is missing, the routes are closed."`
+	Name     string         `json:"name" required:"true" doc:"The name of a plugin that the administrator has installed. While the plugin is missing, the routes fail closed."`
 	Config   map[string]any `json:"config" doc:"The plugin's settings. They must fit its schema."`
 	Optional bool           `json:"optional" doc:"If the plugin fails, the request goes on without it, instead of getting 500."`
-	CA       string         `json:"ca" doc:"A ConfigMap whose key ca.crt has the authorities for the https URLs in config. By default those of the host count."`
+	CA       string         `json:"ca" doc:"A ConfigMap whose key ca.crt holds the CA certificates for verifying the HTTPS URLs in config. By default, the edge host's CA certificates are used."`
 }
 
 // Doc describes the block.

@@ -23,15 +23,15 @@ func Kind() filter.Kind {
 // Spec is the block as users write it.
 type Spec struct {
 	MaxBodySize    string `json:"maxBodySize" doc:"The largest body of a request, such as 100MiB. A larger one gets 413. \"0\" sets no limit."`
-	IdleTimeout    string `json:"idleTimeout" doc:"How long a backend may neither read nor send, such as 1h. The request then gets 504, or its connection is closed."`
-	BufferRequests *bool  `json:"bufferRequests" doc:"true reads the whole body before a backend is contacted, as an Ingress does by default. false passes it on as it arrives, as a route does."`
-	HeaderBuffer   string `json:"headerBuffer" doc:"The memory for the header of a response, such as 64KiB. A larger header gives 502."`
+	IdleTimeout    string `json:"idleTimeout" doc:"How long a backend may go without reading or sending data, for example 1h. After that, the request gets 504 or its connection is closed."`
+	BufferRequests *bool  `json:"bufferRequests" doc:"If true, headgate reads the whole request body before it contacts the backend, which is the default for an Ingress. If false, it streams the body, which is the default for a Gateway API route."`
+	HeaderBuffer   string `json:"headerBuffer" doc:"The size of the buffer for response headers, for example 64KiB. If the headers are larger, the client gets 502."`
 }
 
 // Doc describes the block.
 func (Spec) Doc() string {
-	return "How requests are passed to the backend. An annotation of an Ingress for the same setting takes precedence, " +
-		"and so do the timeouts of a rule."
+	return "Controls how requests are proxied to the backend. An Ingress annotation for the same setting overrides this block, and so do " +
+		"the timeouts of a route's rule."
 }
 
 // Filter carries the settings to Fit, which applies them to the route. It is never pushed to the proxy.

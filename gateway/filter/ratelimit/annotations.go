@@ -39,24 +39,28 @@ func fromIngress(in *filter.Ingress) {
 // declareAnnotations defines the limit-* annotations. All of them are parsed into one settings value, whose defaults are the first
 // argument of Family. numberAnnotation takes a name, a description, an example value, and a function that stores the number.
 func declareAnnotations() []annotations.Annotation {
-	const scopeNote = " All paths of the Ingress and all workers of an edge host count together."
-	const groupScopeNote = scopeNote + " With limitScope: group, so do all hosts."
+	const scopeNote = " The count is shared by all paths of the Ingress and all nginx workers on an edge host."
+	const groupScopeNote = scopeNote + " With limitScope: group, it is also shared by all edge hosts."
 	burst := numberAnnotation("limit-burst-multiplier",
-		"A client may be ahead of limit-rps and limit-rpm by this many times the limit. These requests are not delayed.", "2",
+		"Sets the burst size as a multiple of limit-rps or limit-rpm. For example, a limit of 10 and a multiplier of 5 allow a burst of 50 "+
+			"extra requests. Requests in a burst are not delayed.", "2",
 		func(s *settings, n int) { s.BurstMultiplier = n })
 	rateAfter := numberAnnotation("limit-rate-after", "KiB of each response that are sent before limit-rate applies.", "1024",
 		func(s *settings, n int) { s.AfterBytes = int64(n) * 1024 })
 	burst.Default = "5"
 	rateAfter.Needs = "limit-rate" // The annotation has no effect without that one.
 	return annotations.Family(settings{Filter: Filter{BurstMultiplier: 5}}, []annotations.Of[settings]{
-		numberAnnotation("limit-rps", "Requests per second from one client address; more get 503 (limitReqStatusCode)."+groupScopeNote, "10",
+		numberAnnotation("limit-rps", "Limits the requests per second from one client IP. Excess requests get 503 "+
+			"(see limitReqStatusCode)."+groupScopeNote, "10",
 			func(s *settings, n int) { s.PerSecond = n }),
-		numberAnnotation("limit-rpm", "Requests per minute from one client address; more get 503 (limitReqStatusCode)."+groupScopeNote, "300",
+		numberAnnotation("limit-rpm", "Limits the requests per minute from one client IP. Excess requests get 503 "+
+			"(see limitReqStatusCode)."+groupScopeNote, "300",
 			func(s *settings, n int) { s.PerMinute = n }),
 		numberAnnotation("limit-connections",
-			"Requests in flight from one client address; more get 503 (limitConnStatusCode). Each HTTP/2 stream counts, "+
-				"and an idle connection does not."+scopeNote, "20", func(s *settings, n int) { s.InFlight = n }),
-		numberAnnotation("limit-rate", `KiB per second at which each response is sent. As in ingress-nginx, it needs proxy-buffering: "on".`,
+			"Limits the concurrent requests from one client IP. Excess requests get 503 (see limitConnStatusCode). Each HTTP/2 stream counts as "+
+				"a request, and idle connections do not count."+scopeNote, "20", func(s *settings, n int) { s.InFlight = n }),
+		numberAnnotation("limit-rate", "Limits the speed of each response, in KiB per second. As in ingress-nginx, this needs "+
+			"proxy-buffering: \"on\".",
 			"512",
 			func(s *settings, n int) { s.BytesPerSecond = int64(n) * 1024 }),
 		burst, rateAfter,

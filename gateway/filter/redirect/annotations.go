@@ -63,14 +63,14 @@ func declareAnnotations() []annotations.Annotation {
 	)
 	return annotations.Family(settings{}, []annotations.Of[settings]{{
 		Name: "app-root",
-		Doc: "Redirects requests for \"/\" to this path (302), whichever paths the Ingress has. The oldest Ingress of a host that sets it " +
-			"wins. It does not take \"/\" from an older Ingress of another namespace.",
+		Doc: "Redirects requests for \"/\" to this path (302), regardless of the paths that the Ingress defines. If several Ingresses on a " +
+			"host set it, the oldest wins. It has no effect if an older Ingress in another namespace already serves \"/\".",
 		Values: appRootHelp, Default: "no redirect", Example: "/app", Risk: annotations.Medium, Scope: annotations.Host, DefaultIfInvalid: true,
 		Parse: annotations.Template(pathBelowRoot, appRootHelp, func(v *settings, t model.Template) { v.AppRoot = t }),
 	}, {
 		Name: "permanent-redirect",
-		Doc: "Answers every request with a redirect to this address, before the redirect to https, lists of client addresses and " +
-			"authentication. The Service of the path need not exist. With an invalid address the backend stays hidden, and the paths return 503.",
+		Doc: "Redirects every request to this URL. This happens before the redirect to HTTPS, the client IP lists and authentication. The " +
+			"path's Service does not need to exist. If the URL is invalid, the paths return 503, so that the backend is not exposed.",
 		Values: targetHelp + variablesHelp, Default: "no redirect", Example: "https://shop.example.com$request_uri", Risk: annotations.Medium,
 		Parse:          annotations.Template(redirectTarget, targetHelp, func(v *settings, t model.Template) { v.Permanent = t }),
 		NoEffectReason: annotations.NoEffectIf("temporal-redirect takes precedence", func(v *settings) bool { return v.Temporal != "" }),
@@ -80,7 +80,7 @@ func declareAnnotations() []annotations.Annotation {
 		Parse:          annotations.Number(300, 308, func(v *settings, n int) { v.PermanentCode = n }),
 		NoEffectReason: annotations.NoEffectIf("permanent-redirect is not set", func(v *settings) bool { return v.Permanent == "" }),
 	}, {
-		Name: "temporal-redirect", Doc: "Like permanent-redirect, but with status 302. It takes precedence.",
+		Name: "temporal-redirect", Doc: "Works like permanent-redirect, but with status 302. If both are set, temporal-redirect wins.",
 		Values: targetHelp + variablesHelp, Default: "no redirect", Example: "https://status.example.com", Risk: annotations.Medium,
 		Parse: annotations.Template(redirectTarget, targetHelp, func(v *settings, t model.Template) { v.Temporal = t }),
 	}, {

@@ -21,14 +21,15 @@ func Kind() filter.Kind {
 
 // Spec is the block as users write it, for example "respond: {status: 410, body: Gone}".
 type Spec struct {
-	Status      int    `json:"status" default:"200" doc:"From 200 to 599. For a redirect, write the filter RequestRedirect."`
-	Body        string `json:"body" doc:"At most 4 KiB of text, which is sent as it is."`
+	Status      int    `json:"status" default:"200" doc:"The status code, from 200 to 599. For a redirect, use the RequestRedirect filter instead."`
+	Body        string `json:"body" doc:"The response body: at most 4 KiB of text, which is sent unchanged."`
 	ContentType string `json:"contentType" default:"text/plain" doc:"The media type of the body."`
 }
 
 // Doc describes the block.
 func (Spec) Doc() string {
-	return "Answers every request that has passed the checks, and asks no backend. A rule with it needs no backendRefs."
+	return "Returns a fixed response to every request that passes the checks, without contacting a backend. A rule that uses this block " +
+		"needs no backendRefs."
 }
 
 // Filter is the fixed response, as it is pushed to the proxy.

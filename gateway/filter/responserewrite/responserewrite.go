@@ -94,12 +94,13 @@ func declareAnnotations() []annotations.Annotation {
 		Parse: replacementParser(func(h *Filter) *Replacement { return &h.CookieDomain }),
 	}, {
 		Name: "proxy-cookie-path",
-		Doc: "Replaces the beginning of the Path of cookies that endpoints set. Attributes in the new text, as in `/ \"/; " +
-			"Secure\"`, follow the whole path.",
+		Doc: "Replaces a prefix of the Path attribute in cookies that the backend sets. If the replacement includes attributes, as in `/ " +
+			"\"/; Secure\"`, they are appended after the complete path.",
 		Values: pairValues, Default: switchedOff, Example: "/ /shop/", Risk: annotations.Medium, DefaultIfInvalid: true,
 		Parse: replacementParser(func(h *Filter) *Replacement { return &h.CookiePath }),
 	}, {
-		Name: "proxy-redirect-from", Doc: "Beginning of the URL in an endpoint's Location or Refresh header that proxy-redirect-to replaces.",
+		Name: "proxy-redirect-from", Doc: "The URL prefix to replace in the backend's Location and Refresh headers. proxy-redirect-to gives " +
+			"the replacement.",
 		Values:  `the beginning of a URL, in which variables such as $host are filled in; "off" and "default" replace nothing`,
 		Default: switchedOff, Example: "http://shop.internal/", Risk: annotations.Medium, DefaultIfInvalid: true, NoEffectReason: requiresBoth,
 		Parse: locationParser(func(h *Filter) *model.Template { return &h.Location[0] }),

@@ -135,8 +135,8 @@ func (f Filter) Describe() (s filter.Settings) {
 
 // declareAnnotations declares the snippet annotations so that they are known and documented. gateway/snippet parses their values.
 func declareAnnotations() []annotations.Annotation {
-	const translated = " It is [translated](../howto/snippets.md) and never reaches nginx.conf. " +
-		"A restriction that cannot be translated closes the paths (503)."
+	const translated = " headgate [translates](../howto/snippets.md) the snippet, and never copies it into nginx.conf. If an access " +
+		"restriction cannot be translated, the paths fail closed with 503."
 	declare := func(name, values, example, doc string) annotations.Annotation {
 		return annotations.Annotation{
 			Name: name, Doc: doc, Values: values, Default: "none", Example: example, Risk: annotations.Critical, Scope: annotations.Paths,
@@ -153,9 +153,9 @@ func declareAnnotations() []annotations.Annotation {
 	stream.NoEffectReason = func(*annotations.Values) string { return snippet.StreamAdvice }
 	return []annotations.Annotation{
 		declare(snippet.Configuration, "nginx directives", "add_header X-Team core;",
-			"What nginx would do in the location of each path."+translated),
+			"Adds nginx directives that act as if they were in the location block of each path."+translated),
 		declare(snippet.Server, "nginx directives", "location /metrics { deny all; }",
-			"What nginx would do in the server, but only for the paths of this Ingress."+translated),
+			"Adds nginx directives that act as if they were in the server block, but only for the paths of this Ingress."+translated),
 		declare(snippet.ModSecurity, "SecRuleEngine, SecRuleRemoveById", "SecRuleEngine On", "Tunes enable-modsecurity."+translated),
 		stream,
 	}

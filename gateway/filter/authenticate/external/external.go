@@ -16,12 +16,12 @@ import (
 
 // Spec is the method as users write it.
 type Spec struct {
-	URL     string            `json:"url" required:"true" doc:"The server gets the headers of each request, without the body. 2xx admits it, 401 and 403 refuse it, and anything else ends in 500. The host NAME.NAMESPACE.svc means the endpoints of that Service."`
-	Style   string            `json:"style" default:"auth-request" enum:"auth-request,forward-auth" doc:"forward-auth is for a server that expects Traefik or Caddy. It also gets X-Forwarded-Method, X-Forwarded-Proto and X-Forwarded-Uri, and its redirects and refusals go to the client with their headers and body."`
+	URL     string            `json:"url" required:"true" doc:"The URL of the authentication server. It gets the headers of each request, without the body. A 2xx response allows the request, 401 or 403 rejects it, and any other result gives the client 500. A host of the form NAME.NAMESPACE.svc resolves to the endpoints of that Service."`
+	Style   string            `json:"style" default:"auth-request" enum:"auth-request,forward-auth" doc:"Use forward-auth for an authentication server that is written for Traefik or Caddy. The server then also gets X-Forwarded-Method, X-Forwarded-Proto and X-Forwarded-Uri, and its redirects and rejections are passed to the client with their headers and body."`
 	SignIn  string            `json:"signIn" doc:"Redirects clients to this URL instead of answering 401. The URL that they asked for is added as the parameter rd."`
-	Claims  map[string]string `json:"claims" default:"{\"sub\":\"X-Auth-Request-User\"}" doc:"For each claim, the header of the server's answer that holds it. The claim groups is split at commas."`
+	Claims  map[string]string `json:"claims" default:"{\"sub\":\"X-Auth-Request-User\"}" doc:"Maps each claim to the header of the authentication server's response that holds its value. The groups claim is split at commas."`
 	Timeout string            `json:"timeout" default:"10s" doc:"How long to wait for the server, at most 1m."`
-	CA      string            `json:"ca" doc:"A ConfigMap whose key ca.crt holds the authorities for the certificate of an https server. Without it, those of the edge host count."`
+	CA      string            `json:"ca" doc:"A ConfigMap whose key ca.crt holds the CA certificates for verifying an HTTPS authentication server. By default, the edge host's CA certificates are used."`
 }
 
 // Conf holds the method's settings as they are pushed to the proxy.

@@ -27,9 +27,9 @@ const (
 
 // Spec is the method as users write it.
 type Spec struct {
-	Secret string `json:"secret" required:"true" doc:"The Secret with the sender's signing secret in the key secret. While it is being replaced, the key previous may hold the old one."`
-	Style  string `json:"style" required:"true" enum:"github,stripe,standard-webhooks" doc:"How the sender signs."`
-	MaxAge string `json:"maxAge" doc:"How far the time of a signature may be from that of the edge host; 5m if it is not set. The style github signs no time."`
+	Secret string `json:"secret" required:"true" doc:"The Secret that holds the sender's signing secret, under the key named secret. During a rotation, the key named previous may hold the old signing secret."`
+	Style  string `json:"style" required:"true" enum:"github,stripe,standard-webhooks" doc:"The signature format that the webhook's sender uses."`
+	MaxAge string `json:"maxAge" doc:"The maximum difference between a signature's timestamp and the edge host's clock. The default is 5m. Signatures in the github style have no timestamp."`
 }
 
 // Conf holds the method's settings as they are pushed to the proxy.

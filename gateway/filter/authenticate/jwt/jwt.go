@@ -21,13 +21,13 @@ const (
 
 // Spec is the authentication method "jwt", as users write it in an EdgePolicy.
 type Spec struct {
-	Issuer    string   `json:"issuer" required:"true" doc:"The claim iss of the tokens, exactly. Without jwksURL and secret, the keys are found by OpenID discovery at this URL."`
-	Audiences []string `json:"audiences" doc:"The claim aud of a token must have one of these. It is required unless optionalClaims has aud."`
-	Optional  []string `json:"optionalClaims" enum:"aud,exp,sub" doc:"The claims that a token may lack. One without exp never expires. With aud and no audiences, the issuer's tokens for any service pass."`
-	KeysURL   string   `json:"jwksURL" doc:"The URL of the keys, for an issuer without discovery. It is https, or http to NAME.NAMESPACE.svc."`
-	Secret    string   `json:"secret" doc:"A Secret with the keys, under names that end in .pem (public keys), .json (a JWK Set) or .hmac (a shared secret). Nothing is fetched then."`
+	Issuer    string   `json:"issuer" required:"true" doc:"The exact value that a token's iss claim must have. If neither jwksURL nor secret is set, headgate finds the signing keys through OpenID discovery at this URL."`
+	Audiences []string `json:"audiences" doc:"A token's aud claim must contain one of these values. This field is required unless optionalClaims includes aud."`
+	Optional  []string `json:"optionalClaims" enum:"aud,exp,sub" doc:"The claims that a token may omit. A token without exp never expires. If you list aud and do not set audiences, the issuer's tokens for any service are accepted."`
+	KeysURL   string   `json:"jwksURL" doc:"The URL of the signing keys (JWKS), for an issuer without OpenID discovery. It must use HTTPS, but HTTP is allowed for a host of the form NAME.NAMESPACE.svc."`
+	Secret    string   `json:"secret" doc:"A Secret that holds the keys for verifying tokens. The name of each entry ends in .pem (public keys), .json (a JWK Set) or .hmac (a shared secret). If this field is set, headgate fetches no keys."`
 	From      string   `json:"from" default:"Authorization" doc:"The header with the token, or cookie:NAME. In Authorization the token must follow the word Bearer."`
-	CA        string   `json:"ca" doc:"A ConfigMap whose key ca.crt has the authorities of the provider's certificate. Without it, those of the edge host count."`
+	CA        string   `json:"ca" doc:"A ConfigMap whose key ca.crt holds the CA certificates for verifying the provider. By default, the edge host's CA certificates are used."`
 
 	TrustEmail bool `json:"trustEmail" doc:"Treats the claim email as verified, whatever email_verified says. Set it only if users cannot choose their own address at the issuer."`
 }

@@ -40,7 +40,7 @@ var (
 // Spec is the method as users write it.
 type Spec struct {
 	Issuer string `json:"issuer" required:"true" doc:"The URL of the OpenID provider, as in the claim iss. Register https://HOST/.headgate/callback there as a redirect URI."`
-	Secret string `json:"secret" required:"true" doc:"A Secret with the keys clientID and clientSecret. If the latter is missing or has fewer than 32 characters, it also needs a random cookieKey."`
+	Secret string `json:"secret" required:"true" doc:"A Secret with the keys clientID and clientSecret. If clientSecret is missing or shorter than 32 characters, the Secret also needs the key cookieKey with a random value."`
 
 	InternalURL   string        `json:"internalURL" doc:"Where the edge hosts reach a provider whose public name they cannot resolve or connect to, such as http://keycloak.auth.svc:8080. Browsers still use the issuer."`
 	CookieDomain  string        `json:"cookieDomain" doc:"Makes one session valid for this domain and all its subdomains, such as example.com. Browsers send it to every server in the domain, including those that are not behind headgate. By default, each hostname has its own session."`
@@ -49,9 +49,9 @@ type Spec struct {
 	Scopes      []string `json:"scopes" doc:"The scopes to ask for, beside openid. The default is email and profile, and groups for providers that need it. The field offlineAccess adds offline_access."`
 	Lifetime    string   `json:"lifetime" default:"12h" doc:"How long a login lasts at most, from 1m to 90d. It ends sooner if the provider refuses to refresh it."`
 	AfterLogout string   `json:"afterLogout" doc:"The URL that browsers get to after /.headgate/logout. Register it at the provider as a post-logout redirect URI."`
-	CA          string   `json:"ca" doc:"A ConfigMap whose key ca.crt has the authorities of the provider's certificate. The default is those of the host."`
+	CA          string   `json:"ca" doc:"A ConfigMap whose key ca.crt holds the CA certificates for verifying the provider. By default, the edge host's CA certificates are used."`
 
-	Provider        string            `json:"provider" enum:"generic,auth0,authelia,authentik,cognito,dex,entra,google,keycloak,okta,okta-custom,pocket-id,zitadel" doc:"The product whose defaults apply. Without this field, headgate recognizes it by its discovery document."`
+	Provider        string            `json:"provider" enum:"generic,auth0,authelia,authentik,cognito,dex,entra,google,keycloak,okta,okta-custom,pocket-id,zitadel" doc:"The identity provider whose default settings headgate uses. If this field is not set, headgate detects the provider from its discovery document."`
 	OfflineAccess   *bool             `json:"offlineAccess" doc:"Whether to request a refresh token, usually with the scope offline_access. The default depends on the provider."`
 	Parameters      map[string]string `json:"parameters" doc:"Additional query parameters of the authorization request, such as audience or prompt. An empty value removes a default of the provider."`
 	RecheckAfter    string            `json:"recheckAfter" doc:"Without a refresh token, the first page load after this time checks the session by a redirect to the provider. The default is 5m for most providers."`
