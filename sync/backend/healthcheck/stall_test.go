@@ -110,6 +110,7 @@ func TestFrozenCheckerDoesNotMarkPeerDown(t *testing.T) {
 
 	failing.Store(true)
 	waitForDownReport := func() {
+		timeout := time.After(30 * time.Second)
 		for {
 			select {
 			case releaseRequest <- struct{}{}:
@@ -118,7 +119,7 @@ func TestFrozenCheckerDoesNotMarkPeerDown(t *testing.T) {
 					t.Errorf("the checker printed %q, want the endpoint to be down", line)
 				}
 				return
-			case <-time.After(30 * time.Second):
+			case <-timeout:
 				t.Error("the failing endpoint was not detected")
 				return
 			}

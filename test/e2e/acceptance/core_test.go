@@ -214,7 +214,7 @@ func testHSTS(t *testing.T, g *gateway) {
 		t.Errorf("Strict-Transport-Security: %q", got)
 	}
 	response = g.expectResponse("http://tls.test/", "200 echo")
-	if got := response.Header.Values("Strict-Transport-Security"); len(got) == 1 && strings.Contains(got[0], "31536000") {
+	if got := response.Header.Values("Strict-Transport-Security"); strings.Contains(strings.Join(got, ","), "31536000") {
 		t.Errorf("HSTS over plain http: %q", got)
 	}
 }

@@ -242,7 +242,15 @@ func TestMetricsAreOff(t *testing.T) {
 func TestCountersOutliveWorkers(t *testing.T) {
 	t.Parallel()
 	p, _ := startProxyWithMetrics(t, defaultSettings())
-	peer := startRecordingBackend(t, nil, respondAfterBody)
+	// The backend of slow.test reports the arrival of its one request, and responds only when the test closes mayRespond.
+	arrived, mayRespond := make(chan struct{}), make(chan struct{})
+	peer := startRecordingBackend(t, nil, func(_ http.ResponseWriter, r *http.Request) {
+		close(arrived)
+		select {
+		case <-mayRespond:
+		case <-r.Context().Done():
+		}
+	})
 	p.model.Upstreams = p.model.Upstreams.With(upstreamAt("d/slow/80", peer.address))
 	p.model.Hosts = append(p.model.Hosts, newHost("slow.test", newRoute(model.PathPrefix, "/", "d/slow/80")))
 	p.push()
@@ -265,22 +273,21 @@ func TestCountersOutliveWorkers(t *testing.T) {
 	}
 	p.awaitRequestCount(2 * batchSize)
 
-	// Keep a request open during a reload.
-	ended, started := make(chan error, 1), make(chan struct{})
-	body, bodyWriter := io.Pipe()
+	// Keep a request open during a reload, so that an old worker has to count it.
+	ended := make(chan error, 1)
 	go func() {
-		close(started)
-		_, err := p.trySend(t.Context(), testRequest{method: http.MethodPost, host: "slow.test", path: "/", body: body})
+		_, err := p.trySend(t.Context(), testRequest{method: http.MethodGet, host: "slow.test", path: "/"})
 		ended <- err
 	}()
-	<-started
+	select {
+	case <-arrived:
+	case err := <-ended:
+		t.Fatalf("the request has ended without reaching the backend: %v", err)
+	}
 	slowHost := p.model.Hosts[len(p.model.Hosts)-1]
 	slowHost.Routes[0].Profile = model.Profile{RequestUnbuffered: true} // an arbitrary change to nginx.conf
 	p.reload()
-	if _, err := io.WriteString(bodyWriter, "done"); err != nil {
-		t.Fatal(err)
-	}
-	_ = bodyWriter.Close()
+	close(mayRespond)
 	product.Must(t, <-ended)
 	families := p.awaitRequestCount(2*batchSize + 1)
 	p.eventually("the metrics no longer count the old workers", func() error {
@@ -292,11 +299,6 @@ func TestCountersOutliveWorkers(t *testing.T) {
 	if got := valuesByLabels(families["headgate_proxy_metrics_dropped_total"])[""]; got != 0 {
 		t.Errorf("%v counts dropped", got)
 	}
-}
-
-func respondAfterBody(w http.ResponseWriter, r *http.Request) {
-	_, _ = io.Copy(io.Discard, r.Body)
-	_, _ = io.WriteString(w, "fine")
 }
 
 // A WebSocket appears in a gauge while it is open, and counts as one request with status 101.
