@@ -22,8 +22,9 @@ func (h *host) followDMZ() {
 	// Save the old credentials as lost.*, to compare them with the new ones later.
 	h.mustRun("cp kubeconfigs/edge2.kubeconfig lost.kubeconfig; cp /etc/headgate/gossip.key lost.key; " + printServedPublicKey + " >lost.pub")
 
+	const revokeToken = "delete secret headgate-host-edge2"
 	for _, step := range readPage(h.t, "../operations/dmz.md").Steps {
-		if step.Section == "revoke-its-token" { // the previous section says to disconnect the host, but has no command for it
+		if strings.Contains(step.Text, revokeToken) { // the previous section says to disconnect the host, but has no command for it
 			h.mustRun("ip -n outside link set eth1 down")
 			awaitOutput(gatewayAddress+"/", "ip address show eth0") // the remaining host takes over the virtual IP address
 		}
