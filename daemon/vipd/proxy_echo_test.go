@@ -12,9 +12,9 @@ import (
 	"headgate/vip/speaker"
 )
 
-// proxyCheck is the health check with which the VIP process watches nginx. It polls nginx's full state every 30 ms (statePollInterval).
-// To save CPU time, it can run an "echo session" instead, which pings one worker every 50 ms (echoInterval). A session lasts at most 5 s
-// (maxStatePollInterval).
+// proxyCheck is the health check with which the VIP process watches nginx. Without echoes, it polls nginx's full state every 30 ms
+// (statePollInterval). To save CPU time, it can fill the time between two polls with an "echo session", which pings one worker every 50 ms
+// (echoInterval). The next poll waits until the session ends, after at most 5 s (maxStatePollInterval).
 //
 // newTestProxyCheck(proxy, cause) builds a check with a timeout of 100 ms. cause is its diagnosis for a late response: hung or starved.
 
@@ -130,7 +130,9 @@ func TestOldLuaIsAskedForEchoesOnce(t *testing.T) {
 func TestAHungWorker(t *testing.T) {
 	const lastEcho = 2 * echoInterval
 	const noResponse = -1
-	// A poll times out after 100 ms if the workers hang, but only after a second if they merely lack CPU time.
+	// A poll times out after 100 ms if the workers hang, but only after a second if they merely lack CPU time. The poll starts when the echo
+	// is overdue, 100 ms after lastEcho, but its timeout is cut by 70 ms (overdueEchoDeduction). So it fails at the same time as a poll that
+	// starts 30 ms (statePollInterval) after lastEcho.
 	for name, c := range map[string]struct {
 		pollDelay    time.Duration // the response time of the other workers
 		cause        stallCause    // hung, or starved of CPU

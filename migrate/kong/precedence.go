@@ -58,12 +58,13 @@ func keepPrecedence(rules []*rule) {
 }
 
 // takesRequestsFrom reports whether the migration would let requests bypass the access checks of protected. That happens if Kong gives them
-// to protected, but headgate gives them to s.
+// to protected, but headgate gives them to its rival s.
 func (s selector) takesRequestsFrom(protected selector, all []selector) bool {
 	wouldBypassChecks := protected.accessFingerprint != "" && protected.accessFingerprint != s.accessFingerprint && len(s.BackendRefs) > 0
 	if !wouldBypassChecks || !protected.overlaps(s) {
 		return false
 	}
+	// Each rank depends on the other selector, because Kong can rank a prefix as a regex when it competes with a regex or an exact path.
 	kongPrefersProtected := slices.Compare(protected.rankInKong(s), s.rankInKong(protected)) > 0
 	if !kongPrefersProtected {
 		return false
@@ -77,7 +78,8 @@ func (s selector) takesRequestsFrom(protected selector, all []selector) bool {
 // to the protected rule. In Gateway API, the prefix /a/ also matches /a, which would become public. To prevent that, blockBarePath adds a
 // rule that responds to exactly /a with 404. In this example, s is the selector of the public rule.
 func (s selector) blockBarePath(all []selector) {
-	// s.StringPrefix is the Ingress path as written (/a/), if Kong compares it as a string. s.literalPrefix is the converted prefix (/a).
+	// s.StringPrefix, s.Matches, s.From and s.Policy come from the embedded rule, so they are the same for all of its selectors. StringPrefix
+	// is the Ingress path as written (/a/), if Kong compares it as a string. s.literalPrefix is the converted prefix (/a).
 	if !strings.HasSuffix(s.StringPrefix, "/") || s.literalPrefix == "/" {
 		return
 	}

@@ -25,7 +25,8 @@ import (
 // inside an ICMP error.
 //
 // Each port has three maps. The flow table (flowsMap) maps a hash to a node's number, and the rules fill it as packets pass. pinsMap has
-// entries of the same form, the "pins", which the gateway hosts share with each other. nodesMap maps a node's number to its address.
+// entries of the same form, the "pins", which the gateway hosts share with each other. A pin overrides the node that the hash would select,
+// so that a flow stays on its node on a host that has not seen it before. nodesMap maps a node's number to its address.
 //
 // A rule is a list of parts, which are nftables matches and statements. It stops at the first match that fails. Parts pass values to each
 // other in the registers regFirst and regSpare.
@@ -42,8 +43,9 @@ const (
 	// limit run out on this host, which drops the packet silently. If it ran out on the node, the node would send an ICMP error, which aborts
 	// the client's handshake.
 	maxDirectHops = 16
-	// These values of the packet's priority field label a duplicate for the output hook. The kernel sets the "don't fragment" (DF) flag in
-	// every duplicate. The label mayFragmentPriority tells the hook to clear that flag again, because the original did not have it.
+	// Once the node is chosen, the chain "hand_over" replaces the hash in the packet's priority with one of these labels, by which the output
+	// hook recognizes a duplicate. The kernel sets the "don't fragment" (DF) flag in every duplicate. The label mayFragmentPriority tells the
+	// hook to clear that flag again, because the original did not have it.
 	duplicatePriority   = 0x68680000
 	mayFragmentPriority = 0x68680001
 )
@@ -112,7 +114,7 @@ func (t *table) eraseDirect(k forward.Key) {
 	for _, suffix := range slices.Backward(directChains()) {
 		t.removeChain(&nftables.Chain{Name: serviceObjectName(k, suffix)})
 	}
-	delete(t.direct, k)
+	delete(t.dsrStateByPort, k)
 }
 
 // removeChain deletes a chain. It creates the chain first, because deleting a missing chain would fail.
@@ -137,7 +139,7 @@ func (p directPort) writeSets(slots []netip.AddrPort) []string {
 		Name: p.slotsMap, KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian, IsMap: true, DataType: nftables.TypeMark,
 	})
 	var ready, slotElements []nftables.SetElement
-	marks := p.direct[p.Key].marks // the number of each node, by address; writePins has assigned them
+	marks := p.dsrStateByPort[p.Key].marks // the number of each node, by address; writePins has assigned them
 	for _, n := range p.Direct.Nodes {
 		ready = append(ready, nftables.SetElement{Key: nativeEndian(marks[n.Address.Addr()])})
 	}

@@ -56,7 +56,7 @@ func (t *table) writePins(s *forward.Service) {
 	}
 	wantedPins := t.pins[s.Key] // from SetPins
 	name := serviceObjectName(s.Key, pinsMap)
-	state := t.direct[s.Key] // what the kernel has
+	state := t.dsrStateByPort[s.Key] // what the kernel has
 	if state == nil {
 		state = t.initDirectState(s.Key)
 	}
@@ -101,7 +101,7 @@ func (t *table) initDirectState(k forward.Key) *directState {
 	for mark, node := range nodes {
 		state.marks[node] = mark
 	}
-	t.direct[k] = state
+	t.dsrStateByPort[k] = state
 	t.err = cmp.Or(t.err, err) // the next commit reports the first error
 	t.addSet(&nftables.Set{
 		Name: serviceObjectName(k, nodesMap), KeyType: nftables.TypeMark, KeyByteOrder: binaryutil.NativeEndian,
@@ -122,7 +122,7 @@ func (t *table) initDirectState(k forward.Key) *directState {
 // declare the byte order of a map's values. If an administrator saves the rule set with nft and loads it again, the bytes of each value are
 // reversed, which leaves a palindrome unchanged.
 func (t *table) ensureMark(k forward.Key, node netip.Addr) uint32 {
-	marks := t.direct[k].marks
+	marks := t.dsrStateByPort[k].marks
 	if marks[node] != 0 {
 		return marks[node]
 	}

@@ -65,7 +65,7 @@ func (t *table) writeDirectHooks() {
 	t.directChanged = false
 	t.directUnhooked = false
 	known, errors, duplicates := directHooks()
-	if len(t.direct) == 0 { // no port uses DSR
+	if len(t.dsrStateByPort) == 0 { // no port uses DSR
 		t.conn.DelSet(t.set(directMap))
 		t.removeChain(duplicates)
 		return
@@ -79,7 +79,7 @@ func (t *table) writeDirectHooks() {
 // fillDirectMap makes directMap lead from each DSR port to its fast path, which is a chain such as "tcp/192.0.2.10/443/known".
 func (t *table) fillDirectMap() {
 	var elements []nftables.SetElement
-	for k := range t.direct {
+	for k := range t.dsrStateByPort {
 		key, _ := serviceSetKey(k)
 		elements = append(elements, nftables.SetElement{
 			Key: key, VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: serviceObjectName(k, "known")},
@@ -138,7 +138,7 @@ func (t *table) writeErrorHook(addRule func(...part)) {
 	addRule(protocol(t.icmp), compare(icmpType, expr.CmpOpLt, lowestICMPType), accept())
 	addRule(protocol(t.icmp), compare(icmpType, expr.CmpOpGt, highestICMPType), accept())
 	addRule(ctState(expr.CtStateBitRELATED), accept()) // the error belongs to a tracked connection
-	for k := range t.direct {
+	for k := range t.dsrStateByPort {
 		// An ICMP error belongs to this port if it is addressed to the service, and quotes a packet that the port has sent.
 		for _, q := range t.quotedPackets(k) {
 			addRule(compare(t.loadIP(destination, regFirst), expr.CmpOpEq, k.Address.Addr().AsSlice()...), q.matches,

@@ -67,7 +67,7 @@ type table struct {
 
 	// With direct server return (DSR), a hash picks a node for each flow, and the node replies to the client without passing this host.
 	pins           map[forward.Key]*dsr.Pins    // the wanted pins; a pin keeps a flow on another node than the hash says
-	direct         map[forward.Key]*directState // the pins and node numbers that are already in the kernel
+	dsrStateByPort map[forward.Key]*directState // the pins and node numbers that are already in the kernel
 	directChanged  bool                         // DSR was turned on or off for a port, so its base chains must be rewritten
 	directUnhooked bool                         // the base chains for DSR are currently removed
 }
@@ -76,7 +76,7 @@ type table struct {
 func (t *table) open() error {
 	t.services = map[forward.Key]installedService{}
 	t.setContents = map[string]map[string]bool{}
-	t.direct = map[forward.Key]*directState{}
+	t.dsrStateByPort = map[forward.Key]*directState{}
 	t.directChanged = false
 	t.directUnhooked = false
 	// Chains and sets with names such as "tcp/192.0.2.10/5432/pick" show which services a previous process has left in the kernel.

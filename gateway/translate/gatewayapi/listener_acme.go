@@ -19,8 +19,9 @@ import (
 // listener's Gateway or ListenerSet, and collects its problems. objects looks up other objects. After a call of its method dependOn, the
 // Gateway is translated again whenever the named object changes.
 
-// useACME sets up automatic certificates for a listener that terminates TLS, and reports whether the listener works without Secrets of its
-// own.
+// useACME sets up automatic certificates for a listener that terminates TLS. It returns true if ACME can take the place of the listener's
+// Secrets. If the listener has not asked for ACME, by annotation or by default, the result is false even if it keeps stored certificates:
+// they are only a fallback, so the caller must still resolve its certificateRefs.
 //
 // A listener with a fixed host name gets a certificate for that name. A listener with a wildcard or without a host name can get one for
 // each host name of its routes. Certificates that were issued earlier are "stored", and useACME adds the matching ones to the listener.
@@ -74,6 +75,7 @@ func (l *listener) servesManyNames() bool {
 // fallBackToStoredCertificates lets a listener that orders no certificates fall back to stored certificates, if there are any.
 func (l *listener) fallBackToStoredCertificates(objects *lookup) {
 	if l.servesManyNames() {
+		// Routes may still use their own stored certificates. Together with FallsBackToStored, this flag does not order new ones.
 		l.translated.HasCertificatePerRoute = objects.hasStoredCertificateUnder(l.host)
 	} else {
 		l.addStoredCertificates(objects)

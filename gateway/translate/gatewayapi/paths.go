@@ -105,9 +105,9 @@ func atLeastOne[T any](list []T) []T {
 // has an access check that headgate cannot enforce ("unenforceable"), it keeps its backends, but its filters reject all requests.
 func (r *requestRule) paths(ctx *routeContext) []claim.Path {
 	settings, ok := ruleSettings(ctx, r.field, r.timeouts, r.retry, r.session)
-	invalidReason := r.resolveBackends(ctx, settings)
+	unservableReason := r.resolveBackends(ctx, settings)
 	if !ok {
-		invalidReason = "the timeouts, retry or sessionPersistence of the rule are invalid"
+		unservableReason = "the timeouts, retry or sessionPersistence of the rule are invalid"
 	}
 	unenforceableReason := r.findUnenforceableCheck(ctx)
 	// headgate.yaml can attach policies to a "section" of a route, which is a rule's name or its index. Store both in ctx, because
@@ -124,10 +124,12 @@ func (r *requestRule) paths(ctx *routeContext) []claim.Path {
 			filters = failClosedFilters(filters, unenforceableReason)
 		}
 		variants := r.variants(match, filters)
-		// Even an unusable rule keeps its match, so that its requests get an error instead of reaching another rule.
-		if len(variants) == 0 || invalidReason != "" {
+		// A rule that is invalid, or that has no backend with a weight, keeps its match. Its requests then get an error instead of reaching
+		// another rule. For an invalid rule, the router's configuration takes its reason from UnservableReason, which has priority over the text
+		// in noBackend.
+		if len(variants) == 0 || unservableReason != "" {
 			noBackend := claim.Backend{Invalid: "the rule has no backendRefs with a weight above 0"}
-			variants = []claim.Path{{Filters: filters, Settings: settings, Backend: noBackend, UnservableReason: invalidReason}}
+			variants = []claim.Path{{Filters: filters, Settings: settings, Backend: noBackend, UnservableReason: unservableReason}}
 		}
 		for _, p := range variants {
 			p.Position = claim.Position{Rule: r.index, Index: i}
@@ -151,10 +153,10 @@ func (r *requestRule) findUnenforceableCheck(ctx *routeContext) string {
 }
 
 // resolveBackends looks up the backends. It returns why the rule as a whole is invalid, or "".
-func (r *requestRule) resolveBackends(ctx *routeContext, settings *claim.Settings) (invalidReason string) {
+func (r *requestRule) resolveBackends(ctx *routeContext, settings *claim.Settings) (unservableReason string) {
 	if len(r.backends) > maxRuleBackends {
-		invalidReason = fmt.Sprintf("the rule has %d backendRefs; write at most %d", len(r.backends), maxRuleBackends)
-		ctx.reportUnsupported(r.field+".backendRefs", invalidReason)
+		unservableReason = fmt.Sprintf("the rule has %d backendRefs; write at most %d", len(r.backends), maxRuleBackends)
+		ctx.reportUnsupported(r.field+".backendRefs", unservableReason)
 		r.backends = nil
 	}
 	for i := range r.backends {
@@ -172,11 +174,11 @@ func (r *requestRule) resolveBackends(ctx *routeContext, settings *claim.Setting
 		if weight := valueOr(b.ref.Weight, 1); weight >= 0 && weight <= maxRuleWeight {
 			b.pathTemplate.Variant.Weight = uint32(weight)
 		} else {
-			invalidReason = fmt.Sprintf("the weight %d is out of range; write 0 to %d", weight, maxRuleWeight)
-			ctx.reportUnsupported(b.field+".weight", invalidReason)
+			unservableReason = fmt.Sprintf("the weight %d is out of range; write 0 to %d", weight, maxRuleWeight)
+			ctx.reportUnsupported(b.field+".weight", unservableReason)
 		}
 	}
-	return invalidReason
+	return unservableReason
 }
 
 // variants returns one weighted path for each backend that can receive requests.

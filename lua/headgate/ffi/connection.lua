@@ -94,7 +94,10 @@ end
 function _M.enable_read_ahead()
     local ssl_object = handshake.current()
     if ssl_object then
-        handshake.defer_read_ahead(ssl_object) -- on for this connection, but off at the start of the listener's future ones
+        -- This call does two things. It turns read-ahead on for this connection. It also turns it off in the listener's TLS context, so
+        -- that
+        -- future connections start without it.
+        handshake.defer_read_ahead(ssl_object)
     end
 end
 

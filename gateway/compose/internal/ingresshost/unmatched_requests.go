@@ -16,7 +16,7 @@ import (
 // rules. For example, an Ingress with only the path /app and a permanent-redirect also redirects a request for /other.
 //
 // The route has no backend. If a snippet rewrites the path, the request is matched again and passes the checks of its new route. So the
-// only access check that this route needs is the client certificate, which is verified before any response.
+// only access check that this route needs is the client certificate.
 //
 // ib builds one host from its Ingresses (ib.entries, oldest first), and candidates are the paths that those Ingresses ask for.
 func (ib *ingressBuild) routeForUnmatched(host *model.Host, candidates []candidate) *model.Route {
@@ -30,13 +30,16 @@ func (ib *ingressBuild) routeForUnmatched(host *model.Host, candidates []candida
 	// Make up a path with these filters, so that the functions for ordinary paths can process it.
 	placeholder := &claim.Path{Filters: oldest.Served.UnmatchedFilters}
 	c := &candidate{ClaimedPath: routing.ClaimedPath{Entry: oldest, Version: oldest.Served, Path: placeholder}}
+	// The route can respond in two ways. Inline has the HTTPS redirect and rewrite-target, which the router applies itself. Filters has the
+	// other redirects, such as permanent-redirect, and the snippet rules. Filters run after the check of the client certificate, so the route
+	// gets them only if that check can be enforced and the Ingress does not fail closed.
 	route := &model.Route{
-		Inline:   ib.redirectAndRewrite(c), // the router performs these itself, without a filter
+		Inline:   ib.redirectAndRewrite(c),
 		Timeouts: ib.Options.Defaults.Timeouts, Retry: ib.Options.Defaults.Retry, MaxBodyBytes: ib.Options.DefaultMaxBodyBytes,
 		Profile: ib.DefaultProfile, Source: oldest.Served.Source(),
 	}
 	if oldest.ClosedReason == "" { // The Ingress is served normally, instead of failing closed.
-		route.Filters = core.RespondingFilters(oldest.Served.UnmatchedFilters.List) // keeps only the redirects and snippet rules
+		route.Filters = core.RespondingFilters(oldest.Served.UnmatchedFilters.List)
 	}
 	if route.Filters != nil {
 		// Add the check of the client certificate. If that check cannot be enforced, or if the host would become too large, drop the filters.

@@ -48,13 +48,14 @@ func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 	// Package reach makes the choice. Its input is a Backend, which holds the pods of this Service port in one cluster. Users can override the
 	// choice with a Mode, such as "nodeport", in the annotation headgate.io/reach.
 	backend := &reach.Backend{Endpoints: u.endpoints, BackendSettings: u.backendSettingsOf(port)}
-	// A companion is a NodePort Service that headgate creates for pods that it cannot reach. It is not needed if the mode "service" sends the
-	// traffic to the cluster IP (u.viaClusterIP). The peers that are chosen here are then only a fallback.
-	wantsClusterIP := u.viaClusterIP && backend.Mode == model.ReachService
-	backend.NeedsCompanion = u.Reachability.NeedsCompanion(backend) && !wantsClusterIP
+	// A companion is a NodePort Service that headgate creates for pods that it cannot reach. It is skipped only if the user has chosen the
+	// mode "service" and the Service has a usable cluster IP (u.viaClusterIP). Traffic that goes to the cluster IP because of another setting
+	// does not rule out a companion.
+	skipsCompanion := u.viaClusterIP && backend.Mode == model.ReachService
+	backend.NeedsCompanion = u.Reachability.NeedsCompanion(backend) && !skipsCompanion
 	u.backends = append(u.backends, backend) // The daemon later plans a network path to these pods.
 	choice := u.Reachability.Choose(backend)
-	u.unreachable = choice.AllDown // The probes of all peers fail.
+	u.unreachable = choice.AllDown // This host tests its paths to the pods with probes, and none of the peers is reachable.
 	added := u.addChosenPeers(backend, choice.Peers)
 	if u.needsShortConnectTimeout(choice, added) {
 		// The template collects the upstream's settings. Reconnect is the short connect timeout.
@@ -112,6 +113,7 @@ func (u *upstreamBuild) needsShortConnectTimeout(choice reach.Choice, added adde
 	}
 	// Packets can also get lost on the other paths that headgate manages, such as a route via a node, so use the short timeout there too. The
 	// exception is an upstream with sticky sessions, where one lost SYN must not move a session to another pod.
+	// settings.ClientIP is a duration: the timeout of "sessionAffinity: ClientIP", or 0 without that affinity.
 	settings := &u.balancing.template
 	hasStickySessions := settings.Cookie != nil || settings.ClientIP > 0 || len(settings.Hash) > 0
 	return added.hasIndirect && !hasStickySessions

@@ -138,7 +138,9 @@ function _M.new(pdk)
         if r:allowed_by_address(conf) then -- with "satisfy: any", an allowed client IP is enough
             return set_backend_headers(conf, r)
         end
-        r:pin_host() -- keep X-Forwarded-Host from naming another host of this gateway
+        -- Reset an X-Forwarded-Host that names another host of this gateway. Otherwise a client could pass the checks of public.example,
+        -- while the backend believes that the request is for admin.example.
+        r:pin_host()
         if r.explaining then -- a dry run by `headgate explain`
             return explain(conf, r, server)
         end
