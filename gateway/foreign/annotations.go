@@ -156,7 +156,7 @@ func allowsEveryone(name, value string) bool {
 	case len(words) == 0:
 		return true
 	case isAllowlist(name):
-		return slices.Contains(words, "0.0.0.0/0")
+		return IsOpenAllowlist(words)
 	case strings.HasSuffix(name, "/auth-type"):
 		return strings.EqualFold(value, "none")
 	}
@@ -164,6 +164,17 @@ func allowsEveryone(name, value string) bool {
 	// allow_any_authenticated_user.
 	isSwitch := strings.Contains(name, "/enable-") || strings.HasSuffix(name, "-enable") || strings.HasSuffix(name, "_user")
 	return isSwitch && strings.EqualFold(value, "false")
+}
+
+// IsOpenAllowlist reports whether another product's list of allowed networks restricts nothing. "0.0.0.0/0" alone is the usual way to write
+// that. Beside IPv6 networks it opens only IPv4, so "0.0.0.0/0, 2001:db8::/32" is a restriction.
+func IsOpenAllowlist(networks []string) bool {
+	has := func(want string) bool {
+		return slices.ContainsFunc(networks, func(network string) bool { return strings.TrimSpace(network) == want })
+	}
+	listsIPv6 := slices.ContainsFunc(networks, func(network string) bool { return strings.Contains(network, ":") })
+	restrictsIPv6 := listsIPv6 && !has("::/0")
+	return len(networks) == 0 || has("0.0.0.0/0") && !restrictsIPv6
 }
 
 // selectsPublicAddress reports whether an annotation's value selects a public load balancer, or a Traefik entry point that is usually

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"headgate/gateway/foreign"
 	"headgate/migrate/report"
 )
 
@@ -88,22 +89,11 @@ func SourceRangesIn(f Field) (all []Field) {
 			all = append(all, SourceRangesIn(part)...)
 			continue
 		}
-		if !AllowsEveryone(NetworksOf(part)) {
+		if !foreign.IsOpenAllowlist(NetworksOf(part)) {
 			all = append(all, part)
 		}
 	}
 	return all
-}
-
-// AllowsEveryone reports whether a list of loadBalancerSourceRanges restricts nothing. "0.0.0.0/0" is the usual way to write that. But a
-// list such as ["0.0.0.0/0", "2001:db8::/32"] still restricts IPv6, because Kubernetes applies the ranges of each IP family separately.
-func AllowsEveryone(ranges []string) bool {
-	has := func(want string) bool {
-		return slices.ContainsFunc(ranges, func(network string) bool { return strings.TrimSpace(network) == want })
-	}
-	hasIPv6Ranges := slices.ContainsFunc(ranges, func(network string) bool { return strings.Contains(network, ":") })
-	restrictsIPv6 := hasIPv6Ranges && !has("::/0")
-	return len(ranges) == 0 || has("0.0.0.0/0") && !restrictsIPv6
 }
 
 // NetworksOf returns the sorted IP ranges in a list or a comma-separated string.

@@ -14,9 +14,9 @@ import (
 
 	"headgate/config"
 	"headgate/gateway/claim"
+	"headgate/gateway/foreign"
 	"headgate/gateway/snapshot"
 	"headgate/gateway/translate/services"
-	"headgate/migrate/framework"
 	"headgate/migrate/netpol"
 	"headgate/migrate/report"
 	"headgate/migrate/settings"
@@ -234,7 +234,7 @@ func (m *migration) setSourceRanges() {
 	if len(sourceRanges) == 0 {
 		sourceRanges = settings.SplitList(m.exposure.service.Annotations[snapshot.SourceRangesAnnotation])
 	}
-	if framework.AllowsEveryone(sourceRanges) {
+	if foreign.IsOpenAllowlist(sourceRanges) {
 		return
 	}
 	allowed := parseNetworks(sourceRanges)
