@@ -2,6 +2,7 @@ package traefik
 
 import (
 	"slices"
+	"strings"
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
@@ -49,17 +50,34 @@ func (a *routeAdapter) chooseScheme(stepsByRule map[*framework.Rule][]*step) str
 	return "https"
 }
 
-// redirectsOnlyOverHTTP reports whether the middlewares redirect a request for the rule's path over HTTP, but not over HTTPS.
+// redirectsOnlyOverHTTP reports whether the middlewares redirect some request of the rule over HTTP, but not over HTTPS. It tries the paths
+// of the rule's matches, and the paths that the middlewares' patterns name, such as /admin in "^http://([^/]+)/admin".
 func redirectsOnlyOverHTTP(routeRule *framework.Rule, steps []*step) bool {
-	path := "/"
-	if len(routeRule.Matches) > 0 && routeRule.Matches[0].Path != nil && routeRule.Matches[0].Path.Value != nil {
-		path = *routeRule.Matches[0].Path.Value
+	var rulePaths []string
+	for _, match := range routeRule.Matches {
+		if match.Path != nil && match.Path.Value != nil {
+			rulePaths = append(rulePaths, *match.Path.Value)
+		}
 	}
-	redirects := func(scheme string) bool {
+	if len(rulePaths) < max(1, len(routeRule.Matches)) { // A rule or match without a path matches all paths.
+		rulePaths = append(rulePaths, "/")
+	}
+	samples := slices.Clone(rulePaths)
+	for _, middleware := range steps {
+		if middleware.urlTransform == nil {
+			continue
+		}
+		for _, path := range middleware.literalPaths {
+			if slices.ContainsFunc(rulePaths, func(prefix string) bool { return strings.HasPrefix(path, prefix) }) {
+				samples = append(samples, path)
+			}
+		}
+	}
+	redirects := func(scheme, path string) bool {
 		sim := simulation{steps: steps, start: request{scheme: scheme, host: sampleHost}}
 		return sim.run(path).redirectCode != 0
 	}
-	return redirects("http") && !redirects("https")
+	return slices.ContainsFunc(samples, func(path string) bool { return redirects("http", path) && !redirects("https", path) })
 }
 
 // routeParents is a set of listeners that a route can be attached to.
