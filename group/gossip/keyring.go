@@ -148,7 +148,12 @@ func (k keyring) byID(id string) (Secret, bool) {
 	return k.Secrets[i], true
 }
 
+// retiredAt returns when a rotation retired the key with this ID. A key that the administrator has configured again since is still listed
+// in Retired, but counts as valid.
 func (k keyring) retiredAt(id string) (time.Time, bool) {
+	if _, isValid := k.byID(id); isValid {
+		return time.Time{}, false
+	}
 	i := slices.IndexFunc(k.Retired, func(r retiredKey) bool { return r.ID == id })
 	if i < 0 {
 		return time.Time{}, false
@@ -198,9 +203,6 @@ func openKeyring(path string, configured []Secret, log *slog.Logger) (keyring, e
 			next.Secrets = append(next.Secrets, s)
 		}
 	}
-	// A configured secret may be listed in Retired from an earlier rotation. Call withSecrets only to take it off that list. The time is
-	// unused, because no secret is retired here.
-	next = next.withSecrets(next.Secrets, time.Time{})
 	return next, writeKeyring(path, next)
 }
 
