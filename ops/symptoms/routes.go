@@ -75,7 +75,7 @@ func conditionForServerErrors(
 		if traffic.RouteOf(summary) != route.RouteKey || summary.Failed == 0 || !failure.Describe(summary.Reason).CanBeServerError() {
 			continue
 		}
-		if summary.Class == failure.Refusal {
+		if summary.Class != failure.Fault {
 			refusals = append(refusals, summary)
 			refusalCount += float64(summary.Failed)
 		} else {

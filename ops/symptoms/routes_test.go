@@ -23,6 +23,7 @@ func TestRejectionsThatTheRouteAsksForAreOnlyAWarning(t *testing.T) {
 	}{
 		"a rate limit":       {60, failed("rate-limited", 60), health.Warning, "headgate explain https://shop.test/"},
 		"a connection limit": {60, failed("connection-limited", 60), health.Warning, "headgate explain https://shop.test/"},
+		"a fixed 503":        {100, failed("fixed-response", 100), health.Warning, "headgate explain https://shop.test/"},
 		"maintenance":        {100, failed("maintenance", 100), health.Warning, "headgate explain https://shop.test/"},
 		"a rate limit, and a few dead pods": {
 			62, slices.Concat(failed("rate-limited", 60), failed("connection-refused", 2)), health.Warning, "headgate explain https://shop.test/",
