@@ -2,7 +2,6 @@ package conditions
 
 import (
 	"fmt"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -63,12 +62,7 @@ func TestStatusReportsFailingRoute(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
 	for range 10 {
-		request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+g.HTTP, nil)
-		product.Must(t, err)
-		request.Host = "shop.test"
-		response, err := (&http.Client{Timeout: product.WaitTimeout}).Do(request)
-		product.Must(t, err)
-		product.Must(t, response.Body.Close())
+		g.HTTPClient().Get(t.Context(), "http://shop.test/").Must(t)
 	}
 	awaitAttention(t, g, health.RouteFailing, "100% of the requests for shop.test to the Service default/web")
 }

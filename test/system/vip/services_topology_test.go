@@ -312,7 +312,8 @@ func testSourceBasedRouting(t *testing.T, proxy *viplab.Proxy) {
 	far4, far6 := netip.MustParseAddr("198.51.100.7"), netip.MustParseAddr("2001:db8:3::7")
 	shell(t, router, fmt.Sprintf("ip address add %s dev lo; ip address add %s dev lo nodad", far4, far6))
 	// Add default routes for IPv4 and IPv6. In the main table they lead to the machine 200 on the internal network, and in table 100 to the
-	// router. Also turn the reverse path filter off.
+	// router. Also turn the reverse path filter off, because a strict one would drop the requests that arrive on pub0. The manual asks
+	// the administrator of such a host to relax it (docs/operations/kernel-path.md).
 	shell(t, h.Namespace, fmt.Sprintf(`
 		ip route add default via %s; ip route add default via %s
 		ip route add default via %s table 100; ip route add default via %s table 100

@@ -12,7 +12,7 @@ local page = require "headgate.filter.authenticate.oidc.page"
 local _M = { PASS = 1, REDIRECT = 2, REFUSE = 3 }
 
 -- Some providers show an error page to a deleted user, and never send the browser back. So if the browser has not returned from a recheck
--- after this time, the session is suspended, which means that its requests are refused. A later recheck can still confirm the session.
+-- after this time, the session is suspended: it normally grants no access until a later recheck confirms it.
 local RETURN_SECONDS = 60
 
 --- Report whether the request `r` is a top-level page load, which can follow a redirect to the provider. A frame does not qualify: the
