@@ -52,27 +52,27 @@ spec:
               x-kubernetes-preserve-unknown-fields: true
               properties:
                 clients:
-                  description: "Admits clients by address and country, and answers 403 to all others. The address is that of the connection, or the one that a trusted proxy names. Countries need geoipDatabase on the edge hosts."
+                  description: "Allows clients by IP address and country, and returns 403 to all others. The client IP is the source address of the connection, or the address that a trusted proxy reports. To match countries, set geoipDatabase on the edge hosts."
                   type: object
                   nullable: true
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     allow:
-                      description: "Addresses, networks and countries (ISO 3166-1, such as DE) that are admitted; without it, all are. Write Norway as \"NO\", in quotes."
+                      description: "The IP addresses, networks and countries (ISO 3166-1 codes, such as DE) to allow. If this field is not set, all are allowed. Write Norway as \"NO\", in quotes."
                       type: array
                       nullable: true
                       items:
                         type: string
                         nullable: true
                     deny:
-                      description: "Those that are refused, even if allow lists them. An address that the database does not know is in no country."
+                      description: "The IP addresses, networks and countries to reject, even if allow lists them. An address that is not in the GeoIP database matches no country."
                       type: array
                       nullable: true
                       items:
                         type: string
                         nullable: true
                 maintenance:
-                  description: "Answers 503 as long as the block is there; write {} to set no field. The block pages can give the answer a page of your own."
+                  description: "Returns 503 as long as this block is present. Write maintenance: {} if you need none of its fields. To show your own maintenance page, use the pages block."
                   type: object
                   nullable: true
                   x-kubernetes-preserve-unknown-fields: true
@@ -89,7 +89,7 @@ spec:
                         type: string
                         nullable: true
                 authenticate:
-                  description: "The ways in which a client may prove who it is. They are tried in order, and one suffices. Other requests get 401."
+                  description: "The accepted authentication methods. They are tried in order, and a request needs to pass only one. Requests that pass none get 401."
                   type: array
                   nullable: true
                   items:
@@ -98,35 +98,35 @@ spec:
                     x-kubernetes-preserve-unknown-fields: true
                     properties:
                       jwt:
-                        description: "Admits requests with a signed JSON Web Token. Its claims are those of the request, and it is passed on to the backend."
+                        description: "Authenticates requests by a signed JSON Web Token (JWT). The token's claims become the claims of the request, and the token is passed on to the backend."
                         type: object
                         nullable: true
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           issuer:
-                            description: "The claim iss of the tokens, exactly. Without jwksURL and secret, the keys are found by OpenID discovery at this URL. Required."
+                            description: "The exact value that a token's iss claim must have. If neither jwksURL nor secret is set, headgate finds the signing keys through OpenID discovery at this URL. Required."
                             type: string
                             nullable: true
                           audiences:
-                            description: "The claim aud of a token must have one of these. It is required unless optionalClaims has aud."
+                            description: "A token's aud claim must contain one of these values. This field is required unless optionalClaims includes aud."
                             type: array
                             nullable: true
                             items:
                               type: string
                               nullable: true
                           optionalClaims:
-                            description: "The claims that a token may lack. One without exp never expires. With aud and no audiences, the issuer's tokens for any service pass. Values: aud, exp, sub."
+                            description: "The claims that a token may omit. A token without exp never expires. If you list aud and do not set audiences, the issuer's tokens for any service are accepted. Values: aud, exp, sub."
                             type: array
                             nullable: true
                             items:
                               type: string
                               nullable: true
                           jwksURL:
-                            description: "The URL of the keys, for an issuer without discovery. It is https, or http to NAME.NAMESPACE.svc."
+                            description: "The URL of the signing keys (JWKS), for an issuer without OpenID discovery. It must use HTTPS, but HTTP is allowed for a host of the form NAME.NAMESPACE.svc."
                             type: string
                             nullable: true
                           secret:
-                            description: "A Secret with the keys, under names that end in .pem (public keys), .json (a JWK Set) or .hmac (a shared secret). Nothing is fetched then."
+                            description: "A Secret that holds the keys for verifying tokens. The name of each entry ends in .pem (public keys), .json (a JWK Set) or .hmac (a shared secret). If this field is set, headgate fetches no keys."
                             type: string
                             nullable: true
                           from:
@@ -134,7 +134,7 @@ spec:
                             type: string
                             nullable: true
                           ca:
-                            description: "A ConfigMap whose key ca.crt has the authorities of the provider's certificate. Without it, those of the edge host count."
+                            description: "A ConfigMap whose key ca.crt holds the CA certificates for verifying the provider. By default, the edge host's CA certificates are used."
                             type: string
                             nullable: true
                           trustEmail:
@@ -142,13 +142,13 @@ spec:
                             type: boolean
                             nullable: true
                       apiKey:
-                        description: "Admits the consumers of a Secret by a key in a header. The claim sub is the consumer."
+                        description: "Authenticates requests by an API key in a header, checked against a Secret. The sub claim is set to the name of the key's consumer."
                         type: object
                         nullable: true
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           secret:
-                            description: "The Secret with the consumers. Each of its keys names one, and each line of the value is an API key, or sha256: and the 64 hex digits of its SHA-256. Required."
+                            description: "The Secret that holds the API keys. Each key of the Secret is the name of a consumer. Each line of its value is either an API key, or sha256: followed by the 64 hex digits of an API key's SHA-256 hash. Required."
                             type: string
                             nullable: true
                           from:
@@ -163,13 +163,13 @@ spec:
                               type: string
                               nullable: true
                       basic:
-                        description: "Admits the users of a Secret by their passwords. The claim sub is the user."
+                        description: "Authenticates users with HTTP basic authentication, checked against a Secret. The sub claim is set to the username."
                         type: object
                         nullable: true
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           secret:
-                            description: "The Secret with the users: a file of htpasswd in the key auth or in one other key, or else a key for each user with the hash as its value. Required."
+                            description: "The Secret that holds the users. It contains either an htpasswd file, in the key auth or in a single key with another name, or one key per username with the password hash as its value. Required."
                             type: string
                             nullable: true
                           realm:
@@ -187,11 +187,11 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           url:
-                            description: "The server gets the headers of each request, without the body. 2xx admits it, 401 and 403 refuse it, and anything else ends in 500. The host NAME.NAMESPACE.svc means the endpoints of that Service. Required."
+                            description: "The URL of the authentication server. It gets the headers of each request, without the body. A 2xx response allows the request, 401 or 403 rejects it, and any other result gives the client 500. A host of the form NAME.NAMESPACE.svc resolves to the endpoints of that Service. Required."
                             type: string
                             nullable: true
                           style:
-                            description: "forward-auth is for a server that expects Traefik or Caddy. It also gets X-Forwarded-Method, X-Forwarded-Proto and X-Forwarded-Uri, and its redirects and refusals go to the client with their headers and body. Values: auth-request, forward-auth. Default: auth-request."
+                            description: "Use forward-auth for an authentication server that is written for Traefik or Caddy. The server then also gets X-Forwarded-Method, X-Forwarded-Proto and X-Forwarded-Uri, and its redirects and rejections are passed to the client with their headers and body. Values: auth-request, forward-auth. Default: auth-request."
                             type: string
                             nullable: true
                           signIn:
@@ -199,7 +199,7 @@ spec:
                             type: string
                             nullable: true
                           claims:
-                            description: "For each claim, the header of the server's answer that holds it. The claim groups is split at commas. Default: {\"sub\":\"X-Auth-Request-User\"}."
+                            description: "Maps each claim to the header of the authentication server's response that holds its value. The groups claim is split at commas. Default: {\"sub\":\"X-Auth-Request-User\"}."
                             type: object
                             nullable: true
                             additionalProperties:
@@ -210,7 +210,7 @@ spec:
                             type: string
                             nullable: true
                           ca:
-                            description: "A ConfigMap whose key ca.crt holds the authorities for the certificate of an https server. Without it, those of the edge host count."
+                            description: "A ConfigMap whose key ca.crt holds the CA certificates for verifying an HTTPS authentication server. By default, the edge host's CA certificates are used."
                             type: string
                             nullable: true
                       hmac:
@@ -220,19 +220,19 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                         properties:
                           secret:
-                            description: "The Secret with the sender's signing secret in the key secret. While it is being replaced, the key previous may hold the old one. Required."
+                            description: "The Secret that holds the sender's signing secret, under the key named secret. During a rotation, the key named previous may hold the old signing secret. Required."
                             type: string
                             nullable: true
                           style:
-                            description: "How the sender signs. Values: github, stripe, standard-webhooks. Required."
+                            description: "The signature format that the webhook's sender uses. Values: github, stripe, standard-webhooks. Required."
                             type: string
                             nullable: true
                           maxAge:
-                            description: "How far the time of a signature may be from that of the edge host; 5m if it is not set. The style github signs no time."
+                            description: "The maximum difference between a signature's timestamp and the edge host's clock. The default is 5m. Signatures in the github style have no timestamp."
                             type: string
                             nullable: true
                       oidc:
-                        description: "Has browsers log in at an OpenID Connect provider. The claims are those of the ID token and of userinfo."
+                        description: "Sends browsers to an OpenID Connect provider to log in. The claims come from the ID token and the userinfo endpoint."
                         type: object
                         nullable: true
                         x-kubernetes-preserve-unknown-fields: true
@@ -242,7 +242,7 @@ spec:
                             type: string
                             nullable: true
                           secret:
-                            description: "A Secret with the keys clientID and clientSecret. If the latter is missing or has fewer than 32 characters, it also needs a random cookieKey. Required."
+                            description: "A Secret with the keys clientID and clientSecret. If clientSecret is missing or shorter than 32 characters, the Secret also needs the key cookieKey with a random value. Required."
                             type: string
                             nullable: true
                           internalURL:
@@ -283,11 +283,11 @@ spec:
                             type: string
                             nullable: true
                           ca:
-                            description: "A ConfigMap whose key ca.crt has the authorities of the provider's certificate. The default is those of the host."
+                            description: "A ConfigMap whose key ca.crt holds the CA certificates for verifying the provider. By default, the edge host's CA certificates are used."
                             type: string
                             nullable: true
                           provider:
-                            description: "The product whose defaults apply. Without this field, headgate recognizes it by its discovery document. Values: generic, auth0, authelia, authentik, cognito, dex, entra, google, keycloak, okta, okta-custom, pocket-id, zitadel."
+                            description: "The identity provider whose default settings headgate uses. If this field is not set, headgate detects the provider from its discovery document. Values: generic, auth0, authelia, authentik, cognito, dex, entra, google, keycloak, okta, okta-custom, pocket-id, zitadel."
                             type: string
                             nullable: true
                           offlineAccess:
@@ -318,7 +318,7 @@ spec:
                             type: boolean
                             nullable: true
                 allow:
-                  description: "Rules of which a request must match one, in all of its fields. Other requests get 403."
+                  description: "A list of authorization rules. A request is allowed if it matches all fields of at least one rule. Other requests get 403."
                   type: array
                   nullable: true
                   items:
@@ -327,7 +327,7 @@ spec:
                     x-kubernetes-preserve-unknown-fields: true
                     properties:
                       claims:
-                        description: "Each of these claims must have one of its values. A claim may be a list, scope is split at spaces, and a name with dots reaches into objects. email must be verified, and may be written as *@example.com."
+                        description: "Maps claim names to allowed values. Every listed claim must have one of its allowed values. A claim may hold a list, and the scope claim is split at spaces. A dotted name, such as realm_access.roles, selects a nested claim. The email claim must be verified, and can be matched by domain, as in *@example.com."
                         type: object
                         nullable: true
                         additionalProperties:
@@ -364,11 +364,11 @@ spec:
                         type: integer
                         nullable: true
                       per:
-                        description: "The period. Seconds and minutes refill evenly. Hours, days and months are quotas: they follow the calendar in UTC, and survive restarts. Values: second, minute, hour, day, month. Required."
+                        description: "The period of the limit. Limits per second or minute refill at a steady rate. Limits per hour, day or month are quotas, which follow the UTC calendar and survive restarts. Values: second, minute, hour, day, month. Required."
                         type: string
                         nullable: true
                       by:
-                        description: "Who counts as one client: address, consumer (the same as sub), or the name of a claim. A request without the claim counts for its consumer, and one without a consumer for its address. Default: address."
+                        description: "What requests are counted by: address (the client IP), consumer (the same as the sub claim), or the name of a claim. A request without that claim is counted by its consumer, and a request without a consumer by its client IP. Default: address."
                         type: string
                         nullable: true
                       claims:
@@ -382,7 +382,7 @@ spec:
                             type: string
                             nullable: true
                       ipv6Prefix:
-                        description: "IPv6 addresses that agree in this many bits count as one. Default: 64."
+                        description: "IPv6 addresses that share a prefix of this length count as one client. Default: 64."
                         type: integer
                         nullable: true
                       scope:
@@ -390,7 +390,7 @@ spec:
                         type: string
                         nullable: true
                 forward:
-                  description: "Headers for the backend, each with the claim that it holds, such as X-User: email. What a client sends under these names is always removed."
+                  description: "Passes claims to the backend as request headers. For example, X-User: email sends the email claim in the header X-User. Client headers with these names are always removed."
                   type: object
                   nullable: true
                   additionalProperties:
@@ -406,7 +406,7 @@ spec:
                     x-kubernetes-preserve-unknown-fields: true
                     properties:
                       name:
-                        description: "A plugin that the administrator has installed. While it is missing, the routes are closed. Required."
+                        description: "The name of a plugin that the administrator has installed. While the plugin is missing, the routes fail closed. Required."
                         type: string
                         nullable: true
                       config:
@@ -421,21 +421,21 @@ spec:
                         type: boolean
                         nullable: true
                       ca:
-                        description: "A ConfigMap whose key ca.crt has the authorities for the https URLs in config. By default those of the host count."
+                        description: "A ConfigMap whose key ca.crt holds the CA certificates for verifying the HTTPS URLs in config. By default, the edge host's CA certificates are used."
                         type: string
                         nullable: true
                 respond:
-                  description: "Answers every request that has passed the checks, and asks no backend. A rule with it needs no backendRefs."
+                  description: "Returns a fixed response to every request that passes the checks, without contacting a backend. A rule that uses this block needs no backendRefs."
                   type: object
                   nullable: true
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     status:
-                      description: "From 200 to 599. For a redirect, write the filter RequestRedirect. Default: 200."
+                      description: "The status code, from 200 to 599. For a redirect, use the RequestRedirect filter instead. Default: 200."
                       type: integer
                       nullable: true
                     body:
-                      description: "At most 4 KiB of text, which is sent as it is."
+                      description: "The response body: at most 4 KiB of text, which is sent unchanged."
                       type: string
                       nullable: true
                     contentType:
@@ -443,43 +443,43 @@ spec:
                       type: string
                       nullable: true
                 cache:
-                  description: "Stores answers to GET and HEAD on the disk of each host. All checks run before each hit, and each authenticated user has separate answers."
+                  description: "Caches responses to GET and HEAD requests on the disk of each edge host. All checks run before every cache hit, and each authenticated user has separate cache entries."
                   type: object
                   nullable: true
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
                     ttl:
-                      description: "How long an answer is fresh if it has neither max-age, s-maxage nor Expires, such as 5m. It applies to the statuses 200, 203, 204, 301, 308, 404 and 410. Without it, such answers are not stored."
+                      description: "How long a response stays fresh if it has no max-age, s-maxage or Expires, for example 5m. This applies to the statuses 200, 203, 204, 301, 308, 404 and 410. If ttl is not set, such responses are not cached."
                       type: string
                       nullable: true
                     stale:
-                      description: "How long an expired answer is still served while a new one is fetched in the background. The backend's stale-while-revalidate and must-revalidate take precedence."
+                      description: "How long an expired response is still served while a new one is fetched in the background. The backend's stale-while-revalidate and must-revalidate take precedence."
                       type: string
                       nullable: true
                     staleIfError:
-                      description: "How long an expired answer is still served while the backend fails or has no endpoints. Without it, stale applies. The backend's stale-if-error and must-revalidate take precedence."
+                      description: "How long an expired response is still served while the backend fails or has no endpoints. The default is the value of stale. The backend's stale-if-error and must-revalidate take precedence."
                       type: string
                       nullable: true
                     keyHeaders:
-                      description: "Request headers whose values get separate answers, beside those that the backend names in Vary. Cookie or a credential in this list no longer keeps a request from the cache."
+                      description: "Request headers to add to the cache key, in addition to those that the backend lists in Vary. If you list Cookie or a credential header, requests with that header no longer bypass the cache."
                       type: array
                       nullable: true
                       items:
                         type: string
                         nullable: true
                     ignoreCookies:
-                      description: "Cookies that do not change the answer; a name may end in *. A request with any other cookie goes past the cache."
+                      description: "Cookies that do not affect the response. A name may end in the wildcard *. A request with any other cookie bypasses the cache."
                       type: array
                       nullable: true
                       items:
                         type: string
                         nullable: true
                     version:
-                      description: "Raise it to purge the stored answers on all hosts."
+                      description: "Increase this number to purge the cached responses on all edge hosts."
                       type: integer
                       nullable: true
                     disabled:
-                      description: "Turns off the cache that an outer policy gives."
+                      description: "Turns off caching that a less specific policy, such as the Gateway's, has turned on."
                       type: boolean
                       nullable: true
                 breaker:
@@ -493,23 +493,23 @@ spec:
                       type: string
                       nullable: true
                     window:
-                      description: "The time over which that share is measured. Default: 10s."
+                      description: "The time window over which the share of failed requests is measured. Default: 10s."
                       type: string
                       nullable: true
                     minRequests:
-                      description: "The breaker stays closed while the window has fewer requests. Default: 10."
+                      description: "The minimum number of requests in the window before the breaker can open. Default: 10."
                       type: integer
                       nullable: true
                     pause:
-                      description: "How long an open breaker answers 503. Then one trial request closes it, or begins another pause. Default: 30s."
+                      description: "How long an open breaker returns 503. After that, one trial request is let through. If it succeeds, the breaker closes. Otherwise another pause begins. Default: 30s."
                       type: string
                       nullable: true
                 compress:
-                  description: "true compresses text, JSON, XML, scripts and fonts with gzip for clients that accept it. false turns off the compression that the configuration or a policy further out has turned on."
+                  description: "If true, text, JSON, XML, scripts and fonts are compressed with gzip for clients that accept it. If false, compression is off, even if the host's configuration or a less specific policy turns it on."
                   type: boolean
                   nullable: true
                 proxy:
-                  description: "How requests are passed to the backend. An annotation of an Ingress for the same setting takes precedence, and so do the timeouts of a rule."
+                  description: "Controls how requests are proxied to the backend. An Ingress annotation for the same setting overrides this block, and so do the timeouts of a route's rule."
                   type: object
                   nullable: true
                   x-kubernetes-preserve-unknown-fields: true
@@ -519,19 +519,19 @@ spec:
                       type: string
                       nullable: true
                     idleTimeout:
-                      description: "How long a backend may neither read nor send, such as 1h. The request then gets 504, or its connection is closed."
+                      description: "How long a backend may go without reading or sending data, for example 1h. After that, the request gets 504 or its connection is closed."
                       type: string
                       nullable: true
                     bufferRequests:
-                      description: "true reads the whole body before a backend is contacted, as an Ingress does by default. false passes it on as it arrives, as a route does."
+                      description: "If true, headgate reads the whole request body before it contacts the backend, which is the default for an Ingress. If false, it streams the body, which is the default for a Gateway API route."
                       type: boolean
                       nullable: true
                     headerBuffer:
-                      description: "The memory for the header of a response, such as 64KiB. A larger header gives 502."
+                      description: "The size of the buffer for response headers, for example 64KiB. If the headers are larger, the client gets 502."
                       type: string
                       nullable: true
                 pages:
-                  description: "Pages that replace the errors of backends and of the gateway, including refusals and maintenance. The status stays."
+                  description: "Custom pages that replace error responses from backends and from headgate, including those for rejected requests and maintenance. The status code does not change."
                   type: object
                   nullable: true
                   x-kubernetes-preserve-unknown-fields: true
@@ -541,14 +541,14 @@ spec:
                       type: string
                       nullable: true
                 shareWith:
-                  description: "The other namespaces whose objects may name the policy. A * stands for any characters."
+                  description: "The other namespaces whose objects may reference this policy. A * matches any characters."
                   type: array
                   nullable: true
                   items:
                     type: string
                     nullable: true
                 except:
-                  description: "Requests that the checks of this policy let through. A request must match all fields of one entry."
+                  description: "Exempts requests from the checks of this policy. A request is exempt if it matches all fields of at least one entry."
                   type: array
                   nullable: true
                   items:
@@ -579,7 +579,7 @@ spec:
                           type: string
                           nullable: true
                 delegate:
-                  description: "Gives the paths of hosts to namespaces. A match outside the paths of its namespace is not served. Hosts without an entry are free."
+                  description: "Restricts which namespaces may serve which paths of a hostname. If a route matches a path that is not delegated to its namespace, that match is not served. Hostnames without an entry are not restricted."
                   type: array
                   nullable: true
                   items:
@@ -592,7 +592,7 @@ spec:
                         type: string
                         nullable: true
                       paths:
-                        description: "For each path prefix, the namespaces that may serve it, such as /blog: [blog, team-*]. The longest prefix counts. The namespace of the policy may serve all paths, and only it may serve those without a prefix here. Required."
+                        description: "Maps each path prefix to the namespaces that may serve it, such as /blog: [blog, team-*]. The longest matching prefix applies. The policy's own namespace may serve all paths, and is the only one that may serve paths that match no prefix. Required."
                         type: object
                         nullable: true
                         additionalProperties:
