@@ -495,7 +495,7 @@ func luaVariableNames() map[string]string {
 		"upstream": "config", "upstream cookie": "cookie|settings", "upstream limits": "limits", "upstream ejection": "pushed",
 		"upstream budget":   "pushed",
 		"upstream clusters": "clusters|pushed", "upstream clusters shares": "pushed", "upstream clusters testClients": "decoded",
-		"cert": "decoded|pem", "sni": "decoded", "setting": "decoded|settings",
+		"cert": "decoded|pem", "sni": "decoded", "setting": "global_settings|decoded|settings",
 	}
 }
 
